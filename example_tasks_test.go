@@ -101,7 +101,7 @@ func Example_acceptErrors() {
 		if response.StatusCode != http.StatusOK && response.StatusCode != http.StatusPaymentRequired {
 			return fmt.Errorf("pay: %s", response.Status)
 		}
-		return nil // the order goes on even if the card is declined
+		return nil // the order continues even if the card is declined
 	}
 
 	err = q.Run(ctx, "pay", tryCard)

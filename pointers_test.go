@@ -74,7 +74,7 @@ func TestErrorsOfStatementsPointToTheirEntries(t *testing.T) {
 		assertPointer(t, exec(ctx, "INSERT INTO stock VALUES (2, 10)"), "datasourceerrnoundotable")
 		dialect, err := datasource.DialectOf(driver)
 		require.NoError(t, err)
-		require.NoError(t, datasource.CreateUndoTable(local, db, dialect)) // the rollback needs it
+		require.NoError(t, datasource.CreateUndoTable(local, db, dialect)) // the rollback needs the undo table
 		require.NoError(t, tx.Rollback(t.Context()))
 	})
 }
@@ -127,7 +127,7 @@ func TestAnUndoTableThatCannotBeCreatedPointsToItsEntry(t *testing.T) {
 	plain, err := sql.Open("sqlite", dsn)
 	require.NoError(t, err)
 	defer plain.Close()
-	_, err = plain.Exec("CREATE TABLE orders (id INT); CREATE INDEX undo_log ON orders (id)") // the index takes the name
+	_, err = plain.Exec("CREATE TABLE orders (id INT); CREATE INDEX undo_log ON orders (id)") // the index occupies the undo table's name
 	require.NoError(t, err)
 
 	q, _ := connectWithLog(t)

@@ -23,7 +23,7 @@ type App struct {
 	client *client.Client
 	log    *slog.Logger
 
-	// creating is a semaphore for the connections that create undo tables.
+	// undoTableSlots is a semaphore for the connections that create undo tables.
 	creating chan struct{}
 
 	// poolCheck runs checkPoolLimits at the first transaction.

@@ -71,7 +71,7 @@ func TestSetMaxOpenConnsIsLoggedOnce(t *testing.T) {
 	require.Contains(t, log.String(), "nothing took part", "the check must not count as a use of the transaction")
 }
 
-// Handlers often turn an error into a bare status 500, which would hide the refusal.
+// Handlers often turn an error into a bare status 500, which would hide the refusal. So Qiao also logs it.
 func TestARefusedWriteIsLoggedOnce(t *testing.T) {
 	dsn := testenv.SQLite(t)
 	q, log := connectWithLog(t)

@@ -9,8 +9,8 @@ import (
 )
 
 // abandoned is the Cause of a protocol.Unavailable if the caller's context ended while the request was waiting for a
-// healthy node. It distinguishes an impatient caller from a coordinator failure. attempt is the error of the
-// interrupted attempt, and ended is the context's error.
+// healthy node. It distinguishes an impatient caller from a coordinator failure. attemptErr is the error of the
+// interrupted attempt, and contextErr is the context's error.
 type abandoned struct{ attempt, ended error }
 
 func (a abandoned) Error() string   { return a.ended.Error() }

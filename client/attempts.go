@@ -42,7 +42,7 @@ func (h attemptResult) cause() error {
 // attempts tracks the attempts to send one request. Client.call uses one for each request. A late response to an
 // earlier attempt is still accepted, so that a request does not fail only because its node is slow.
 //
-// Values are recycled through pool.released, to save allocations.
+// Values are recycled through pool.freeAttempts, to save allocations.
 type attempts struct {
 	pool *pool
 	ctx  requestContext
@@ -54,8 +54,8 @@ type attempts struct {
 
 	// The remaining fields are reused by the next request when the value is recycled.
 	results chan attemptResult
-	timer   *time.Timer
-	head    ext.Head
+	timer   *time.Timer // timer limits the wait in await.
+	head    ext.Head    // head is the map that request.messageFor may fill, to save an allocation.
 	// deliver is the callback for attempts on link, and sends their results to the results channel. It is cached, so
 	// that consecutive attempts on the same link share one closure.
 	link    *link
@@ -175,8 +175,8 @@ var errUnresponsive = fmt.Errorf("%w: the node has not even answered a heartbeat
 
 // await waits for the result of the attempt on l, or for a late response from a node that was tried earlier. It returns
 // an error when the request's context ends, and earlier in two cases:
-//   - If repeatable is true, it gives up after the timeout of one attempt.
-//   - If movable is true, it gives up as soon as l is unresponsive and another node is available.
+//   - If mayRetry is true, it gives up after the timeout of one attempt.
+//   - If mayFailOver is true, it gives up as soon as l is unresponsive and another node is available.
 func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, error) {
 	ctx := &a.ctx
 	wait := ctx.timeLeft()
@@ -186,8 +186,11 @@ func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, erro
 	}
 	a.timer.Reset(wait)
 	defer a.timer.Stop()
+
 	// ctx.Done allocates a timer and a channel, so it is called only when the context is about to end.
 	done := ctx.callerDone()
+	// At most one of these two channels is not nil. If l falls silent and there is no other node, the loop waits for
+	// the pool to change, and then checks l again.
 	var silent, changed <-chan struct{}
 	if movable {
 		silent = l.conn.Silent()

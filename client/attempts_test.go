@@ -35,7 +35,7 @@ func TestALateAnswerNeverReachesAnotherRequest(t *testing.T) {
 		case 2:
 			return answer{message: branch(1)}, true
 		}
-		_ = tc.connection().Reply(requests[*protocol.BranchRegister](tc)[0], branch(1), nil) // it arrives first
+		_ = tc.connection().Reply(requests[*protocol.BranchRegister](tc)[0], branch(1), nil) // this late response arrives first
 		return answer{message: branch(2)}, true
 	})
 	require.EqualValues(t, 1, register("first"))

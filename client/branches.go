@@ -44,6 +44,7 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	if err := c.resources.Add(r); err != nil {
 		return fmt.Errorf("%s: %w", op, err)
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeouts.Load().rm, errRequestTimeout)
 	defer cancel()
 	generation, links := c.pool.nextGeneration()
@@ -63,6 +64,7 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 		case <-ctx.Done(): // awaitRegistration reports the error.
 		}
 	}
+
 	if err := b.awaitRegistration(ctx, generation); err != nil {
 		c.resources.Remove(r)
 		return &rm.Unavailable{Op: op, SafeToRetry: true, Cause: err}
@@ -154,6 +156,7 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	if err != nil {
 		return 0, err
 	}
+
 	if answer.fromSeata {
 		inflight.ScopeOf(ctx).Unmarked()
 	}
@@ -164,7 +167,7 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	return result.BranchID, nil
 }
 
-// preventCommit stops transaction x from committing, because it is unknown whether one of its branches was registered.
+// preventCommit stops a transaction from committing, because it is unknown whether one of its branches was registered.
 // If this process began the transaction, preventCommit marks it rollback-only. Otherwise it asks the coordinator to
 // roll it back. If that fails too, the commit is prevented only if the application passes the registration's error on
 // to the initiator.

@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// resource is an AT resource whose phase two is a function.
+// resource is an AT resource that calls the function finish in phase two.
 type resource struct {
 	id     string
 	finish func(ctx context.Context, b rm.Branch) error
@@ -48,7 +48,7 @@ func (r *resource) call(ctx context.Context, b rm.Branch) error {
 	return r.finish(ctx, b)
 }
 
-// everyRequest is each request that a Client can make.
+// everyRequest returns a function for each kind of request that a Client can make, by the request's name.
 func everyRequest(c *client.Client) map[string]func(context.Context) error {
 	report := rm.Report{Branch: rm.Branch{XID: "h:1:2", ID: 3}}
 	return map[string]func(context.Context) error{
@@ -101,7 +101,8 @@ func TestRegistrationsReachTheWire(t *testing.T) {
 		requests[*protocol.GlobalLockQuery](tc)[0].Message)
 }
 
-// TestOnlyOurCoordinatorHearsOfLocalLocks: one of Seata 1.8.0 would lose locks.
+// Only a Qiao coordinator may get the hint that a branch holds database locks. Seata's coordinator 1.8.0 would lose
+// locks if it got the hint.
 func TestOnlyOurCoordinatorHearsOfLocalLocks(t *testing.T) {
 	for java, want := range map[bool]string{false: `{"autoCommit":false}`, true: ""} {
 		tc := startTC(t)
@@ -172,7 +173,8 @@ func TestErrorsOfBranches(t *testing.T) {
 	assert.ErrorIs(t, c.RM().ReportBranch(t.Context(), rm.Report{}), rm.ErrRefused)
 }
 
-// The coordinator's operator learns of transactions that a lock or a hanging service keeps from their end.
+// A rollback request says whether the transaction ran out of time. This lets the operator find transactions that a lock
+// or a hanging service has kept from finishing.
 func TestARollbackTellsThatTheTransactionTookTooLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -203,7 +205,7 @@ func TestARollbackTellsThatTheTransactionTookTooLong(t *testing.T) {
 	})
 }
 
-// TestLocksOfWholeTables: an answer counts if it tells that the question was understood.
+// The response to CheckTables counts only if it confirms that the coordinator understood the extension.
 func TestLocksOfWholeTables(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{}, tc)
@@ -266,7 +268,7 @@ func TestNothingIsSentBeforeTheRegistration(t *testing.T) {
 			got = append(got, r.Message.TypeCode())
 		}
 		tc.mu.Unlock()
-		if got[0] == protocol.TypeGlobalBegin { // it left before the client noticed the end
+		if got[0] == protocol.TypeGlobalBegin { // the client sent this before it noticed that the connection had closed
 			got = got[1:]
 		}
 		require.GreaterOrEqual(t, len(got), 2)
@@ -294,7 +296,8 @@ func TestARefusedResourceIsNotKept(t *testing.T) {
 	})
 }
 
-// A node may have registered a resource for a caller that gave up. It must give the orders to processes that have the resource.
+// A node may have registered a resource although the caller of RegisterResource gave up. The client must withdraw that
+// resource, so that the node sends its phase-two requests to processes that have it.
 func TestAResourceThatIsNotKeptIsWithdrawn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -319,7 +322,7 @@ func TestAResourceThatIsNotKeptIsWithdrawn(t *testing.T) {
 	})
 }
 
-// dieOnce ends the connection over the first branch registration.
+// hangUpOnce makes the node close the connection when it receives the first branch registration.
 func dieOnce(tc *fakeTC) {
 	var once sync.Once
 	tc.on(func(r rpc.Request) (a answer, handled bool) {
@@ -330,8 +333,7 @@ func dieOnce(tc *fakeTC) {
 	})
 }
 
-// TestALostRegistration: whether it is repeated depends on the mode and the
-// coordinator.
+// Whether the client retries a registration whose response was lost depends on the mode and on the coordinator.
 func TestALostRegistration(t *testing.T) {
 	cases := []struct {
 		name     string
@@ -348,7 +350,7 @@ func TestALostRegistration(t *testing.T) {
 	}
 	for _, test := range cases {
 		t.Run(test.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { // no answer is late, which would be a reason to ask again, too
+			synctest.Test(t, func(t *testing.T) { // with the fake clock no response is late, which would also cause a retry
 				tc := startTC(t)
 				tc.java = test.java
 				c := open(t, client.Config{}, tc)
@@ -365,7 +367,7 @@ func TestALostRegistration(t *testing.T) {
 					if assert.ErrorAs(t, err, &lost) {
 						assert.False(t, lost.SafeToRetry)
 					}
-					return nil // the application drops the error
+					return nil // the application ignores the error
 				})
 				sent := requests[*protocol.BranchRegister](tc)
 				if test.repeated {
@@ -383,8 +385,7 @@ func TestALostRegistration(t *testing.T) {
 	}
 }
 
-// A branch that the coordinator's store may have written counts as one whose answer was
-// lost.
+// If the coordinator's store may have written a branch, the client treats the registration as if its response was lost.
 func TestARegistrationWhoseOutcomeTheStoreDoesNotKnow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -398,7 +399,7 @@ func TestARegistrationWhoseOutcomeTheStoreDoesNotKnow(t *testing.T) {
 		err := c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 			_, err := c.RM().RegisterBranch(ctx, rm.Registration{XID: xid.FromContext(ctx), Type: protocol.TypeTCC, ResourceID: "a", RequestKey: "k"})
 			assert.ErrorIs(t, err, rm.ErrUnavailable)
-			return nil // the application drops the error
+			return nil // the application ignores the error
 		})
 		assert.ErrorIs(t, err, tm.ErrRollbackOnly)
 		assert.Empty(t, requests[*protocol.GlobalCommit](tc))
@@ -406,8 +407,8 @@ func TestARegistrationWhoseOutcomeTheStoreDoesNotKnow(t *testing.T) {
 	})
 }
 
-// Two servers are listed that do not share their transactions, as while one replaces the other. The branch may be registered at the
-// first one, whatever the second says.
+// Two listed servers do not share their transactions, as happens while one server replaces the other. The branch may be
+// registered at the first server even though the second server refuses it, so the transaction must not commit.
 func TestALostRegistrationThatAnotherNodeRefuses(t *testing.T) {
 	home, other := startTC(t), startTC(t)
 	c := open(t, client.Config{}, home, other)
@@ -428,7 +429,7 @@ func TestALostRegistrationThatAnotherNodeRefuses(t *testing.T) {
 			}
 			_, err := c.RM().RegisterBranch(ctx, rm.Registration{XID: x, Type: protocol.TypeTCC, ResourceID: "a", RequestKey: "k"})
 			refused = assert.ErrorIs(t, err, rm.ErrNotActive)
-			return nil // the application drops the error
+			return nil // the application ignores the error
 		})
 		if refused {
 			assert.ErrorIs(t, err, tm.ErrRollbackOnly)
@@ -451,7 +452,8 @@ func TestALostRegistrationForATransactionOfAnotherProcess(t *testing.T) {
 	})
 }
 
-// The node that has the transaction is away for a moment. Another one, which does not share it, cannot roll it back.
+// The node that has the transaction is briefly disconnected. The other node does not know the transaction, and so
+// cannot roll it back.
 func TestALostRegistrationThatAnotherNodeCannotRollBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		home, other := startTC(t), startTC(t)
@@ -474,7 +476,8 @@ func TestALostRegistrationThatAnotherNodeCannotRollBack(t *testing.T) {
 	})
 }
 
-// A saga's branches get no orders, so that a second one does no harm, and a doubtful one is no reason to undo the saga.
+// A saga's branches get no phase-two requests. So a duplicate branch is harmless, and a registration with an unknown
+// outcome is no reason to roll the saga back.
 func TestALostBranchOfASagaIsAskedForAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -541,7 +544,7 @@ func TestOrdersAreAnsweredOnTheConnectionThatAsked(t *testing.T) {
 	}
 }
 
-// TestASlowResourceDelaysNoOther: its orders fill its own workers and queue.
+// The phase-two requests of a slow resource fill only that resource's own workers and queue.
 func TestASlowResourceDelaysNoOther(t *testing.T) {
 	const workers = 3
 	tc := startTC(t)
@@ -574,8 +577,8 @@ func TestASlowResourceDelaysNoOther(t *testing.T) {
 	slow.Wait()
 }
 
-// TestARepeatedOrderRunsOnce: a coordinator that loses patience, or comes back,
-// repeats an order that still runs. The one run answers the last request.
+// A coordinator that times out or reconnects repeats a phase-two request that is still running. The resource is called
+// only once, and its result is the response to the latest request.
 func TestARepeatedOrderRunsOnce(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{}, tc)
@@ -596,7 +599,7 @@ func TestARepeatedOrderRunsOnce(t *testing.T) {
 		})
 	}
 	<-started
-	// An order that is answered now shows that the others have had time to run.
+	// Once another resource has responded to a phase-two request, the repeated requests have had time to run.
 	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "other"}))
 	_, err := tc.connection().Call(t.Context(), &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{ResourceID: "other"}}, nil)
 	require.NoError(t, err)
@@ -647,7 +650,8 @@ func TestCloseWaitsForOrders(t *testing.T) {
 	})
 }
 
-// While its last order runs, which may take long, the others go to other processes.
+// A closing client may wait long for its last phase-two request. Meanwhile it refuses further requests, so that they go
+// to other processes.
 func TestWhoClosesTakesNoMoreOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)

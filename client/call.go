@@ -29,7 +29,7 @@ type request struct {
 	forQiao protocol.Message
 	// xid identifies the request's transaction, and may be empty. The node that began the transaction is preferred.
 	xid string
-	// key is the idempotency key. It and the next three fields correspond to the fields of ext.Register.
+	// idempotencyKey and the next three fields correspond to the fields of ext.Register.
 	key    string
 	wait   ext.Millis
 	shared int
@@ -46,8 +46,8 @@ type request struct {
 	keptFor time.Duration
 }
 
-// nodeOf returns the address of the node that began transaction x, which is part of the XID. It returns "" if the XID
-// has no valid address.
+// nodeOf returns the address of the node that began a transaction, which is part of the transaction's XID. It returns
+// "" if the XID has no valid address.
 func nodeOf(x string) (node string) {
 	if x == "" { // Parse would allocate an error for every begin request.
 		return ""
@@ -58,8 +58,8 @@ func nodeOf(x string) (node string) {
 	return node
 }
 
-// choose returns the criteria that select the link for the next attempt. last is the link of the previous attempt, or
-// nil, and v is the retry decision after that attempt.
+// linkCriteria returns the criteria that select the link for the next attempt. lastLink is the link of the previous
+// attempt, or nil, and decision is the retry decision after that attempt.
 func (r request) choose(last *link, v retryDecision) criteria {
 	c := criteria{avoid: last, address: nodeOf(r.xid)}
 	switch {

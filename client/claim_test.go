@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// An older coordinator would tell every delivery that its rows, none, are free.
+// An older coordinator treats a claim as a lock query without rows, and would report success to every delivery.
 func TestAClaimCountsOnlyIfItIsConfirmed(t *testing.T) {
 	tc := startTC(t)
 	open(t, client.Config{}, tc)

@@ -31,13 +31,13 @@ type Client struct {
 	hazards   reporter
 	leases    leases
 	shortened shortenedTimeouts
-	olderNode sync.Once // olderNode makes warnOfOlderNode log only once.
+	olderNode sync.Once // olderNodeWarning makes warnOfOlderNode log only once.
 	traces    tracing.Branches
 	tm        *tm.Manager
 	timeouts  atomic.Pointer[timeouts]
 	// compressors holds the compression buffers that all connections share.
 	compressors compress.Pool
-	// handle receives the phase-two requests of all connections.
+	// handlePhaseTwo receives the phase-two requests of all connections.
 	handle  func(*rpc.Conn, rpc.Request)
 	stop    context.CancelFunc
 	stopped <-chan struct{} // closed by stop
@@ -65,6 +65,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open client: %w", err)
 	}
+
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c := &Client{
 		cfg:       cfg,

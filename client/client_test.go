@@ -31,7 +31,7 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 func nothing(context.Context) error { return nil }
 
-// shortly is how long tests wait for what does not come, on a clock of their own.
+// shortTimeout is how long tests wait for an event that does not happen. These tests use a fake clock.
 const shortly = 3 * time.Second
 
 func TestOpenRegistersTheApplication(t *testing.T) {
@@ -48,7 +48,7 @@ func TestOpenRegistersTheApplication(t *testing.T) {
 	assert.Equal(t, map[string]string{protocol.HeadLevel: protocol.Level}, rms[0].Head)
 }
 
-// TestATransactionAlwaysHasAName: Seata's store in a database needs one.
+// Seata's database store cannot begin a transaction without a name.
 func TestATransactionAlwaysHasAName(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{}, tc)
@@ -117,8 +117,8 @@ func TestAnswersAreAwaitedNoLongerThanConfigured(t *testing.T) {
 	})
 }
 
-// A coordinator answers a rollback when its branches have, which may take longer than anybody
-// waits.
+// A coordinator responds to a rollback only after the branches have responded, which may take longer than the client's
+// timeout.
 func TestALongRollbackIsNotALostOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -144,7 +144,8 @@ func TestALongRollbackIsNotALostOne(t *testing.T) {
 	})
 }
 
-// A coordinator answers a commit of TCC or XA when its branches have, too. What was decided is known sooner.
+// A coordinator responds to a commit under TCC or XA only after the branches have responded. A status query shows the
+// decision sooner.
 func TestALongCommitIsNotALostOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -174,7 +175,7 @@ func TestALongCommitIsNotALostOne(t *testing.T) {
 	})
 }
 
-// A coordinator that stood still has not heard the rollback: it is asked for again.
+// A coordinator that was paused has not received the rollback request, so the client sends it again.
 func TestARollbackThatWasNotHeard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -188,7 +189,7 @@ func TestARollbackThatWasNotHeard(t *testing.T) {
 			}
 			return answer{}, false
 		})
-		c := open(t, client.Config{TMTimeout: patience / 5}, tc) // of which an attempt waits for a third
+		c := open(t, client.Config{TMTimeout: patience / 5}, tc) // one attempt waits for a third of this time
 		tx, err := c.TM().Begin(t.Context(), tm.Options{Name: "unheard"})
 		require.NoError(t, err)
 		require.NoError(t, tx.Rollback(t.Context()))
@@ -196,8 +197,7 @@ func TestARollbackThatWasNotHeard(t *testing.T) {
 	})
 }
 
-// TestACoordinatorThatDiesOverARequest: every idempotent request is repeated
-// when the node is back.
+// If a node dies while it handles an idempotent request, the client retries the request when the node is back.
 func TestACoordinatorThatDiesOverARequest(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{}, tc)
@@ -224,8 +224,8 @@ func TestACoordinatorThatDiesOverARequest(t *testing.T) {
 
 var errBusiness = errors.New("no stock")
 
-// awaitInUse begins until every node has taken one, which it does only when the
-// client is connected to it.
+// awaitInUse runs transactions until every node has received a begin request, which proves that the client is connected
+// to all nodes.
 func awaitInUse(t *testing.T, c *client.Client, nodes ...*fakeTC) {
 	t.Helper()
 	for started := time.Now(); time.Since(started) < patience; {
@@ -299,14 +299,14 @@ func TestADecisionIsRepeatedWhenTheStoreFails(t *testing.T) {
 	assert.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	assert.Len(t, requests[*protocol.GlobalCommit](tc), 3)
 
-	failures.Store(-100) // from now on always
+	failures.Store(-100) // from now on, every attempt fails
 	err := c.TM().Run(t.Context(), tm.Options{}, nothing)
 	assert.ErrorIs(t, err, tm.ErrRefused)
 	assert.ErrorIs(t, err, tm.ErrOutcomeUnknown)
 }
 
-// While the store of our coordinators fails a commit is asked for until the time-out, and
-// the error says whether it may have been written.
+// While the store of a Qiao coordinator fails, the client retries a commit until the timeout. The error then says
+// whether the commit may have been written.
 func TestACommitWhileTheStoreFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -349,8 +349,7 @@ func TestANodeThatShutsDownSendsToAnother(t *testing.T) {
 	}
 }
 
-// When the only node that is connected shuts down, a new transaction waits for another
-// one, or for its return.
+// When the only connected node shuts down, a new transaction waits until another node connects or that node returns.
 func TestABeginWaitsForANodeThatStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leaving, away := startTC(t), reserveTC(t)
@@ -369,7 +368,7 @@ func TestABeginWaitsForANodeThatStays(t *testing.T) {
 		for range cap(done) {
 			go func() { done <- c.TM().Run(t.Context(), tm.Options{}, nothing) }()
 		}
-		time.Sleep(shortly) // long enough for those that would not wait
+		time.Sleep(shortly) // long enough for a transaction to fail if it does not wait
 		require.Positive(t, refusals.Load())
 		require.Empty(t, done)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -383,12 +382,13 @@ func TestABeginWaitsForANodeThatStays(t *testing.T) {
 	})
 }
 
-// A coordinator that does not know a transaction has not committed it, unless an earlier request to commit had no answer.
+// A coordinator that does not know a transaction has not committed it, unless an earlier commit request got no
+// response.
 func TestCommitOfAnUnknownTransaction(t *testing.T) {
 	tc := startTC(t)
 	c := open(t, client.Config{}, tc)
 	for _, lost := range []int32{0, 1} {
-		var asked atomic.Int32 // by two connections, of which the first may still be closing
+		var asked atomic.Int32 // atomic because the first connection may still be closing when the second one is used
 		tc.on(func(r rpc.Request) (answer, bool) {
 			if _, ok := r.Message.(*protocol.GlobalCommit); !ok {
 				return answer{}, false
@@ -436,14 +436,14 @@ func TestCommitTellsTheTrueStatus(t *testing.T) {
 	}
 }
 
-// TestACommitAfterTheTimeoutOnJava: Seata's coordinator answers any commit after
-// the time-out alike, so the client asks how the transaction really stands.
+// Seata's coordinator gives the same response to every commit after the timeout, so the client queries the
+// transaction's real status.
 func TestACommitAfterTheTimeoutOnJava(t *testing.T) {
 	tc := startTC(t)
 	tc.java = true
 	c := open(t, client.Config{}, tc)
 	for status, is := range map[protocol.GlobalStatus]error{
-		protocol.StatusBegin:              tm.ErrTimedOut, // it is going to be rolled back
+		protocol.StatusBegin:              tm.ErrTimedOut, // the transaction is about to be rolled back
 		protocol.StatusTimeoutRollbacking: tm.ErrTimedOut,
 		protocol.StatusAsyncCommitting:    nil,
 		protocol.StatusCommitRetrying:     nil,
@@ -479,8 +479,8 @@ func TestACommitAfterTheTimeoutOnJava(t *testing.T) {
 	assert.ErrorIs(t, c.TM().Run(t.Context(), tm.Options{}, nothing), tm.ErrOutcomeUnknown)
 }
 
-// A coordinator that refuses a commit may have carried it out all the same, as when it does
-// not hear whether that became durable. When it is gone then, nothing is certain.
+// A coordinator that refuses a commit may still have executed it, for example if it never learned whether the write
+// became durable. If the coordinator then disappears, the outcome is unknown.
 func TestARefusedCommitMayHaveBeenCarriedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
@@ -544,7 +544,7 @@ func TestARequestThatCannotBeSent(t *testing.T) {
 	assert.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing), "the connection is still good")
 }
 
-// TestAnXIDMayNameANodeByNumber: the client was given its name.
+// A request goes to the node whose IP address is in the XID, even if the client knows that node by its host name.
 func TestAnXIDMayNameANodeByNumber(t *testing.T) {
 	one, two := startTC(t), startTC(t)
 	_, port, err := net.SplitHostPort(one.address)
@@ -622,7 +622,7 @@ func TestConfigIsChecked(t *testing.T) {
 	assert.ErrorIs(t, naming.Check("h"), naming.ErrAddress)
 }
 
-// TestALostNodeIsLoggedOnce: not at every attempt to reach it again.
+// The loss of a node is logged once, and not at every attempt to reconnect.
 func TestALostNodeIsLoggedOnce(t *testing.T) {
 	tc := startTC(t)
 	var log syncbuf.Buffer

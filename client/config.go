@@ -132,6 +132,7 @@ func (cfg Config) withDefaults() (Config, error) {
 		}
 		cfg.Resolver = static
 	}
+
 	if cfg.ApplicationID == "" {
 		return cfg, errors.New("ApplicationID is missing: name the application, alike in all its processes")
 	}
@@ -142,6 +143,7 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Group == "" {
 		cfg.Group = defaultGroup
 	}
+
 	cfg, err := cfg.withEncoding()
 	if err != nil {
 		return cfg, err

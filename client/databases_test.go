@@ -14,12 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// tenant is a resource that knows its database.
+// tenant is a resource that reports the identity of its database.
 type tenant struct{ idleResource }
 
 func (r tenant) DatabaseID() string { return strings.Repeat("d", 100) + r.id }
 
-// The coordinator needs each database's identity to make the locks of its names conflict.
+// The coordinator needs each database's identity, so that locks conflict even if they use different resource ids for
+// one database.
 func TestANewConnectionDescribesEveryDatabaseOfManyTenants(t *testing.T) {
 	t.Parallel()
 	tc := startTC(t)

@@ -13,8 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// What the configuration says is what the coordinator gets, from the first
-// message on.
+// Every message, including the first, uses the configured codec and compressor.
 func TestMessagesAreWrittenAsConfigured(t *testing.T) {
 	cases := []struct {
 		config            client.Config

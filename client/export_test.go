@@ -5,7 +5,7 @@ import (
 	"net"
 )
 
-// Through has a client reach its nodes by dial, and not over TCP.
+// Through returns a Config whose client connects to its nodes with dial instead of TCP.
 func Through(cfg Config, dial func(ctx context.Context, address string) (net.Conn, error)) Config {
 	cfg.dial = dial
 	return cfg

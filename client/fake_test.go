@@ -19,11 +19,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// patience bounds what must happen but may take long on a busy machine.
+// eventTimeout limits the wait for an event that must happen, but may take long on a busy machine.
 const patience = time.Minute
 
-// answer is what a script makes of a request: a message with a head map, no
-// answer at all (message nil), or an end of the connection.
+// answer is a script's reaction to a request. It is a message with a head map, no response at all (if message is nil),
+// or the closing of the connection (if hangUp is true).
 type answer struct {
 	message protocol.Message
 	head    map[string]string
@@ -34,9 +34,9 @@ type answer struct {
 type fakeTC struct {
 	t       *testing.T
 	address string
-	// java: the node knows no extensions.
+	// java is true if the node acts like Seata's coordinator, and supports no extensions.
 	java bool
-	// wrap, when not nil, gets each connection.
+	// wrap, if not nil, wraps each accepted connection.
 	wrap func(net.Conn) net.Conn
 
 	mu       sync.Mutex
@@ -57,7 +57,7 @@ func startTC(t *testing.T) *fakeTC {
 	return tc
 }
 
-// reserveTC has an address but does not listen there yet.
+// reserveTC returns a node that has an address, but does not listen on it yet.
 func reserveTC(t *testing.T) *fakeTC {
 	tc := &fakeTC{t: t, address: freeAddress(), conns: make(map[*rpc.Conn]bool)}
 	t.Cleanup(tc.stop)
@@ -84,7 +84,7 @@ func (tc *fakeTC) start() {
 func (tc *fakeTC) serve(nc net.Conn) {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
-	if tc.listener == nil { // stop, which waits for all connections, came in between
+	if tc.listener == nil { // stop has run since the connection was accepted, and it waits for all connections
 		_ = nc.Close()
 		return
 	}
@@ -110,7 +110,7 @@ func (tc *fakeTC) hangUp() {
 	}
 }
 
-// stop closes the port and all connections; start may follow.
+// stop closes the port and all connections. The node can be started again.
 func (tc *fakeTC) stop() {
 	tc.mu.Lock()
 	if tc.listener != nil {
@@ -122,7 +122,7 @@ func (tc *fakeTC) stop() {
 	tc.serving.Wait()
 }
 
-// on sets the script; what it does not handle is answered with success.
+// on sets the script. Requests that the script does not handle get a successful response.
 func (tc *fakeTC) on(script func(r rpc.Request) (answer, bool)) {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
@@ -157,7 +157,7 @@ func (tc *fakeTC) succeed(r rpc.Request) answer {
 		return answer{message: &protocol.RegisterTMResult{Identified: true, Version: "2.5.0"}, head: tc.extension()}
 	case *protocol.RegisterRM:
 		return answer{message: &protocol.RegisterRMResult{Identified: true, Version: "2.5.0"}, head: tc.extension()}
-	case *protocol.UnregisterRM: // nobody waits for the answer
+	case *protocol.UnregisterRM: // the client expects no response
 		return answer{}
 	case *protocol.GlobalBegin:
 		tc.mu.Lock()
@@ -188,7 +188,7 @@ func (tc *fakeTC) extension() map[string]string {
 	return map[string]string{protocol.HeadLevel: protocol.Level}
 }
 
-// requests returns what the node received of one type.
+// requests returns the requests of type M that the node has received.
 func requests[M protocol.Message](tc *fakeTC) (found []rpc.Request) {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
@@ -200,14 +200,14 @@ func requests[M protocol.Message](tc *fakeTC) (found []rpc.Request) {
 	return found
 }
 
-// forget drops what was received so far.
+// forget discards the requests that the node has received so far.
 func (tc *fakeTC) forget() {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
 	tc.received = nil
 }
 
-// connection returns the one connection that the node has.
+// connection returns the node's only connection.
 func (tc *fakeTC) connection() *rpc.Conn {
 	tc.mu.Lock()
 	defer tc.mu.Unlock()
@@ -224,14 +224,14 @@ func (tc *fakeTC) awaitKnown(n int) {
 	require.Eventually(tc.t, func() bool { return len(requests[*protocol.RegisterRM](tc)) >= n }, patience, time.Millisecond)
 }
 
-// lastResources are the ids of the last registration.
+// lastResources returns the resource ids in the latest registration.
 func (tc *fakeTC) lastResources() []string {
 	all := requests[*protocol.RegisterRM](tc)
 	require.NotEmpty(tc.t, all)
 	return strings.Split(all[len(all)-1].Message.(*protocol.RegisterRM).ResourceIDs, ",")
 }
 
-// open opens a client on nodes and closes it when the test ends.
+// open opens a client that connects to the given nodes, and closes it when the test ends.
 func open(t *testing.T, cfg client.Config, nodes ...*fakeTC) *client.Client {
 	t.Helper()
 	for _, tc := range nodes {
@@ -242,7 +242,7 @@ func open(t *testing.T, cfg client.Config, nodes ...*fakeTC) *client.Client {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.ConnectTimeout == 0 {
-		cfg.ConnectTimeout = patience // a second attempt would be one more registration
+		cfg.ConnectTimeout = patience // a second attempt to connect would add a registration
 	}
 	c, err := client.Open(t.Context(), client.Through(cfg, dial))
 	require.NoError(t, err)

@@ -64,10 +64,10 @@ type centreConfig struct {
 	log      *slog.Logger
 	nodes    *groupNodes // nil if the program specifies the nodes itself
 
-	// current combines given with the centre's latest settings, including settings that take effect only at the next
-	// start.
+	// current combines programConfig with the centre's latest settings, including settings that take effect only at the
+	// next start.
 	current Config
-	changed func(Config) // changed is called after each update. It is nil until Open sets it.
+	changed func(Config) // onChange is called after each update. It is nil until Open sets it.
 }
 
 // centreField maps one of Seata's configuration keys to a field of Config.
@@ -147,6 +147,7 @@ func (f *centreConfig) apply(settings map[string]string) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
+
 	if f.nodes != nil {
 		if err := f.nodes.apply(settings, f.log); err != nil {
 			return err

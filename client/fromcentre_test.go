@@ -28,7 +28,7 @@ func awaitLog(t *testing.T, log *syncbuf.Buffer, text string) {
 	require.Eventually(t, func() bool { return strings.Contains(log.String(), text) }, patience, time.Millisecond, "%s", text)
 }
 
-// document is a configuration centre that the test writes.
+// document is a configuration centre that is backed by a file, which the test writes.
 type document struct {
 	t *testing.T
 	*file.Centre
@@ -48,7 +48,7 @@ func (d document) write(settings ...string) {
 	require.NoError(d.t, naming.ReplaceFile(d.path, []byte(strings.Join(settings, "\n"))))
 }
 
-// awaitBegin begins transactions until a node gets one with a time-out.
+// awaitBegin runs transactions until the node receives a begin request with the given timeout.
 func awaitBegin(t *testing.T, c *client.Client, tc *fakeTC, timeout time.Duration) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -91,7 +91,7 @@ func TestAClientFollowsAConfigurationCentre(t *testing.T) {
 	awaitLog(t, &log, "key=client.tm.defaultGlobalTransactionTimeout old=7s new=8s")
 	awaitLog(t, &log, `the next start of this program uses it" key=transport.compressor old=gzip new=zip`)
 
-	// Nothing of settings that make no sense is taken.
+	// If one setting is invalid, the client applies none of the new settings.
 	d.write(append(nodes, "service.vgroupMapping.default_tx_group=east", "client.tm.defaultGlobalTransactionTimeout=soon")...)
 	awaitLog(t, &log, "stay in force")
 	awaitLog(t, &log, "no number of milliseconds")
@@ -99,14 +99,14 @@ func TestAClientFollowsAConfigurationCentre(t *testing.T) {
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	assert.Empty(t, requests[*protocol.GlobalBegin](east))
 
-	// Neither are nodes that are none, nor a cluster without nodes.
+	// The same holds for an invalid node address, and for a cluster without nodes.
 	d.write("service.vgroupMapping.default_tx_group=west", "service.west.grouplist=nonsense", "client.tm.defaultGlobalTransactionTimeout=9000")
 	awaitLog(t, &log, "want host:port;host:port")
 	d.write(append(nodes, "service.vgroupMapping.default_tx_group=north", "client.tm.defaultGlobalTransactionTimeout=9000")...)
 	awaitLog(t, &log, "service.north.grouplist is missing")
 	awaitBegin(t, c, west, 8*time.Second)
 
-	// What was in force last is remembered, without what is no business of clients.
+	// The cache holds the last valid settings, except for keys that clients do not use.
 	require.NoError(t, os.Remove(d.path))
 	again, err := client.FromCentre(t.Context(), d, client.Config{ApplicationID: "order-service", Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestAClientFollowsAConfigurationCentre(t *testing.T) {
 	assert.NotContains(t, string(text), "secret")
 }
 
-// clusters is a registry with several clusters, which counts those that are in use.
+// clusters is a registry with several clusters. It tracks which clusters are in use.
 type clusters struct {
 	mu    sync.Mutex
 	nodes map[string]string
@@ -180,18 +180,18 @@ func TestTheCentreMapsTheGroupToAClusterOfTheRegistry(t *testing.T) {
 	awaitBegin(t, c, west, tm.DefaultTimeout)
 	assert.Equal(t, []string{"west"}, registry.used())
 
-	// Nothing is taken together with a name that cannot be a cluster's.
+	// If the cluster's name is invalid, the client applies none of the new settings.
 	d.write("service.vgroupMapping.shop=the east", "client.tm.defaultGlobalTransactionTimeout=9000")
 	awaitLog(t, &log, "stay in force")
 	awaitBegin(t, c, west, tm.DefaultTimeout)
 	assert.Equal(t, []string{"west"}, registry.used())
 	require.NoError(t, c.Close(t.Context()))
-	_, err = cfg.Resolver.Resolve(t.Context()) // as a question that comes together with the end
+	_, err = cfg.Resolver.Resolve(t.Context()) // like a lookup that races with Close
 	require.ErrorIs(t, err, client.ErrClosed)
 	assert.Empty(t, registry.used())
 }
 
-// The table says of each key what the client makes of it.
+// Every key that centre.Keys describes as a client setting must have an effect on the client.
 func TestKeysForClients(t *testing.T) {
 	for _, key := range centre.Keys() {
 		if key.Client == "" || strings.HasPrefix(key.Name, "service.") {

@@ -41,6 +41,8 @@ func FromFile(path string) (Config, error) {
 	if cfg.ApplicationID == "" {
 		return cfg, fmt.Errorf("%w %s: seata.application-id is missing: it names the application", file.ErrConfig, path)
 	}
+
+	// This maps Seata's registry types to the packages below client/naming.
 	packages := map[string]string{
 		"etcd3": "etcd", "zk": "zookeeper", "redis": "redis", "nacos": "nacos", "consul": "consul", "eureka": "eureka",
 		"seata": "namingserver",

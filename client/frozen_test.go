@@ -14,10 +14,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// frost is what stops a process that keeps its connections, as SIGSTOP does.
+// freezer simulates SIGSTOP: while it is locked, a node is paused but keeps its connections.
 type frost struct{ sync.RWMutex }
 
-// frozenConn takes in and gives out nothing while there is frost.
+// frozenConn neither reads nor writes while its freezer is locked.
 type frozenConn struct {
 	net.Conn
 	frost *frost
@@ -36,8 +36,8 @@ func (c frozenConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A node that stands still keeps its connections. What it was asked goes to another one long before they are given up, and when it
-// goes on it is used as before.
+// A paused node keeps its connections. Its requests fail over to another node long before those connections time out.
+// When the node resumes, the client uses it as before.
 func TestRequestsOfAFrozenNodeGoToAnother(t *testing.T) {
 	t.Parallel()
 	var still frost

@@ -27,7 +27,7 @@ type groupNodes struct {
 	changed  chan struct{}   // closed and replaced whenever settings are applied
 	resolver naming.Resolver // the registry's resolver for cluster; created on first use
 	close    func() error    // closes resolver
-	ended    bool            // ended is true once the client has closed. No resolver is created then, because nothing would close it.
+	ended    bool            // closed is true once the client has closed. No resolver is created then, because nothing would close it.
 }
 
 // apply updates the cluster and its nodes from the centre's settings. It rejects settings that leave the group without
@@ -45,6 +45,7 @@ func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 			return err
 		}
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.registry != nil && g.cluster != cluster {

@@ -22,8 +22,8 @@ const (
 type reporter struct {
 	hazard.Client
 	pool *pool
-	// flushes receives requests to send immediately. The reporter closes the received channel once it has tried to send
-	// all queued reports.
+	// flushes receives requests to send immediately. The sending goroutine closes the received channel once it has
+	// tried to send all queued reports.
 	flushes chan chan struct{}
 }
 
@@ -69,6 +69,7 @@ func (r *reporter) send(ctx context.Context) {
 		case h.Kind.Warning():
 			takesIt = takesWarnings
 		}
+
 		if l := r.pool.find(takesIt); l != nil {
 			head := ext.ReportHazard{
 				Kind: h.Kind, Cause: h.Cause, Count: h.Count, BusinessKey: h.BusinessKey, Call: h.Call, Table: h.Table, Branch: h.Branch,

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// reportingTC takes reports, but hangs up on the first few.
+// reportingTC starts a node that accepts hazard reports, but closes the connection for the first hangUps reports.
 func reportingTC(t *testing.T, hangUps int64) (tc *fakeTC, counted *atomic.Int64) {
 	tc = startTC(t)
 	counted = new(atomic.Int64)
@@ -36,7 +36,7 @@ func reportingTC(t *testing.T, hangUps int64) (tc *fakeTC, counted *atomic.Int64
 	return tc, counted
 }
 
-// warningCounter counts the lines of its logger.
+// warningCounter counts the lines that its logger writes.
 type warningCounter struct{ atomic.Int64 }
 
 func (w *warningCounter) Write(line []byte) (int, error) {
@@ -71,7 +71,8 @@ func TestHazardsAreCountedOnceByTheirCoordinator(t *testing.T) {
 	require.EqualValues(t, hazard.Examples, lines.Load())
 }
 
-// Behind a load balancer or a Kubernetes service, the address in an XID is not the one that the client has dialled.
+// Behind a load balancer or a Kubernetes service, the address in an XID differs from the address that the client has
+// dialled.
 func TestHazardsFindACoordinatorThatAdvertisesAnotherAddress(t *testing.T) {
 	tc, counted := reportingTC(t, 0)
 	other, strays := reportingTC(t, 0)
@@ -120,7 +121,7 @@ func TestWarningsAreNotSentToNodesThatTakeThemForProblems(t *testing.T) {
 	require.EqualValues(t, 1, counted.Load())
 }
 
-// Release 0.5.0 knows warnings, but would count this kind as "other", which fires an alert.
+// Release 0.5.0 supports warnings, but would count an unverified call as the kind "other", which fires an alert.
 func TestUnverifiedCallsAreSentOnlyToNodesThatKnowThem(t *testing.T) {
 	for can, want := range map[ext.Capabilities]int{0: 0, ext.CanShowCalls: 1} {
 		tc := startTC(t)

@@ -156,8 +156,8 @@ func (p *pool) comparable() (links []*link, allTried bool, changed <-chan struct
 	return links, allTried, p.changed
 }
 
-// recordComparison updates link.independent for each node in answers, and returns the addresses of newly found pairs of
-// independent nodes. For a node that has not responded, the earlier result is kept.
+// recordComparison updates link.independentOf for each node in answers, and returns the addresses of newly found pairs
+// of independent nodes. For a node that has not responded, the earlier result is kept.
 func (p *pool) recordComparison(answers identities) (found [][2]string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -172,7 +172,7 @@ func (p *pool) recordComparison(answers identities) (found [][2]string) {
 				continue
 			}
 			l.independent = append(l.independent, other)
-			if l.address < other.address {
+			if l.address < other.address { // Report each pair only once.
 				found = append(found, [2]string{l.address, other.address})
 			}
 		}

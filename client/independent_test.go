@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// namedTC answers Identify with each of the names in turn, and then with the last. An empty name is a failure.
+// namedTC starts a node that responds to Identify requests with each of the names in turn, and then repeats the last
+// name. An empty name simulates a failure.
 func namedTC(t *testing.T, names ...string) *fakeTC {
 	tc := startTC(t)
 	var asked atomic.Int64
@@ -33,7 +34,8 @@ func namedTC(t *testing.T, names ...string) *fakeTC {
 	return tc
 }
 
-// oneCoordinator returns preset 2 without the safeguards that a fakeTC cannot serve, and the client's log.
+// oneCoordinator returns a Config for preset 2 without the safeguards that a fakeTC does not support. It also returns
+// the client's log.
 func oneCoordinator() (client.Config, *syncbuf.Buffer) {
 	log := new(syncbuf.Buffer)
 	return client.Config{Preset: 2, Without: ^client.OneCoordinator, Logger: slog.New(slog.NewTextHandler(log, nil))}, log
@@ -152,7 +154,8 @@ func TestOneCoordinatorIsNotTakenForTwo(t *testing.T) {
 	}
 }
 
-// A client that is moved to another cluster stays connected to the old one, for its open transactions.
+// A client that is moved to another cluster stays connected to the old cluster for its open transactions. It must not
+// report the two clusters as independent coordinators.
 func TestAnUnlistedCoordinatorIsNotCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := namedTC(t, "old"), namedTC(t, "new")

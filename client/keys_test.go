@@ -15,12 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/client/centre"
 )
 
-// searched is a system that has texts under names, and lists none, as Nacos.
+// lookupOnlyCentre is a centre that, like Nacos, can look a text up by its name, but cannot list the names.
 type searched struct {
 	mu      sync.Mutex
 	texts   map[string]string
 	changes chan struct{}
-	names   []string // that were followed last
+	names   []string // the names that the client has asked to watch most recently
 }
 
 func (s *searched) Place(name string) string { return "test " + name }
@@ -58,7 +58,8 @@ func (s *searched) set(texts map[string]string) {
 	s.changes <- struct{}{}
 }
 
-// A document, and a text for each key that it lacks: also the nodes of a cluster that only another key names.
+// The client reads the settings document, and looks up each key that the document lacks. This includes the key of the
+// node list, whose name depends on the value of another key.
 func TestSettingsThatACentreDoesNotList(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	east, west := startTC(t), startTC(t)
@@ -74,7 +75,7 @@ func TestSettingsThatACentreDoesNotList(t *testing.T) {
 	awaitBegin(t, c, east, 7*time.Second)
 	s.set(map[string]string{"service.vgroupMapping.shop": "west", "service.west.grouplist": west.address})
 	awaitBegin(t, c, west, 7*time.Second)
-	require.EventuallyWithT(t, func(t *assert.CollectT) { // the client may use the new nodes before it follows their key
+	require.EventuallyWithT(t, func(t *assert.CollectT) { // the client may use the new nodes before it watches their key
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		assert.Subset(t, s.names, []string{"seata.yml", "service.vgroupMapping.shop", "service.west.grouplist", "transport.compressor"})

@@ -57,7 +57,7 @@ func (c *Client) awaitReconnect(ctx context.Context, n int) bool {
 // sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool { return sleepUnless(ctx, d, nil) }
 
-// sleepUnless waits for d, or until it can receive from woken. It returns false if ctx ends first.
+// sleepUnless waits for d, or until it can receive from wake. It returns false if ctx ends first.
 func sleepUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -87,6 +87,7 @@ func (c *Client) watchNodes(ctx context.Context) {
 			})
 		})
 	}
+
 	for failures := 0; ; {
 		addresses, err := c.resolve(ctx)
 		if ctx.Err() != nil {
@@ -103,6 +104,7 @@ func (c *Client) watchNodes(ctx context.Context) {
 			failures = 0
 			c.pool.failed("", nil)
 		}
+		// Addresses that come with an error may be stale, so they are used only if no node is known yet.
 		if err == nil || c.pool.knowsNone() {
 			c.updateNodes(ctx, &running, addresses)
 		}
@@ -146,7 +148,7 @@ func withRemedy(err error) error {
 // updateNodes connects to the addresses that are new in the list.
 //
 // It does not disconnect from a node that is no longer listed, because that node may be draining, or may only have lost
-// its connection to the registry. Such a node gets no new transactions, but serves its open transactions until it
+// its connection to the registry. An unlisted node gets no new transactions, but serves its open transactions until it
 // closes the connection.
 func (c *Client) updateNodes(ctx context.Context, running *sync.WaitGroup, addresses []string) {
 	fresh, gone := c.pool.setListed(addresses)
@@ -187,8 +189,8 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 	}
 }
 
-// session runs one connection to a node. It connects, registers the application, and keeps the link in the pool until
-// the connection breaks or ctx ends. used is true if the link was added to the pool.
+// runConnection runs one connection to a node. It connects, registers the application, and keeps the link in the pool
+// until the connection breaks or ctx ends. established is true if the link was added to the pool.
 func (c *Client) session(ctx context.Context, address string) (used bool, err error) {
 	nc, err := c.dial(ctx, address)
 	if err != nil {
@@ -205,6 +207,7 @@ func (c *Client) session(ctx context.Context, address string) (used bool, err er
 	})
 	defer conn.Wait()
 	defer func() { conn.Close(err) }()
+
 	l := &link{conn: conn, address: address, resolved: conn.RemoteAddr().String()}
 	if err := c.handshake(ctx, l); err != nil {
 		if ended := conn.Err(); ended != nil {
@@ -214,6 +217,7 @@ func (c *Client) session(ctx context.Context, address string) (used bool, err er
 		}
 		return false, fmt.Errorf("register with the coordinator at %s: %w", address, err)
 	}
+
 	c.log.Info("connected to the coordinator", "address", address, "qiao", l.qiao())
 	select {
 	case <-conn.Done():
@@ -276,6 +280,7 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 	}
 	l.can = welcome.Capabilities
 	c.warnOfOlderNode(l)
+
 	for {
 		// Read the generation before the list of resources. A resource that is added in between is then registered
 		// twice at worst, and is never missed.
@@ -304,6 +309,7 @@ func (c *Client) registerResources(ctx context.Context, l *link, ids []string) e
 	if l.can.Has(ext.Listed) {
 		hello.Preset = c.cfg.presetName()
 	}
+
 	answer, err := l.conn.Call(ctx, &protocol.RegisterRM{
 		Identity: c.identity(), ResourceIDs: strings.Join(ids, ","),
 	}, hello.Head())

@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// list is a Resolver whose answer the test changes.
+// fakeResolver is a Resolver whose result the test can change.
 type list struct {
 	mu        sync.Mutex
 	addresses []string
@@ -42,7 +42,7 @@ func (l *list) Resolve(context.Context) ([]string, error) {
 	return slices.Clone(l.addresses), l.err
 }
 
-// watched is a list that tells of its changes.
+// fakeWatcher is a fakeResolver that notifies the client of changes.
 type watched struct {
 	list
 	changes chan struct{}
@@ -67,7 +67,7 @@ func (w *watched) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// change sets the answer and tells of it.
+// change sets the resolver's result, and notifies the client.
 func (w *watched) change(err error, addresses ...string) {
 	w.set(err, addresses...)
 	w.changes <- struct{}{}
@@ -89,7 +89,7 @@ func TestTheClientFollowsItsResolver(t *testing.T) {
 
 	nodes.set(nil, one.address)
 	one.awaitKnown(1)
-	nodes.set(errRegistry) // the last answer stays in use
+	nodes.set(errRegistry) // the client keeps using the last list of nodes
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 
 	nodes.set(nil, two.address)
@@ -97,7 +97,7 @@ func TestTheClientFollowsItsResolver(t *testing.T) {
 	awaitInUse(t, c, two)
 }
 
-// TestAWatchedResolverIsFollowedAtOnce: nobody waits for the hour to pass.
+// The client resolves a Watcher as soon as it reports a change, without waiting for ResolveEvery.
 func TestAWatchedResolverIsFollowedAtOnce(t *testing.T) {
 	one, two := startTC(t), startTC(t)
 	nodes := newWatched(one)
@@ -106,14 +106,14 @@ func TestAWatchedResolverIsFollowedAtOnce(t *testing.T) {
 	awaitInUse(t, c, one, two)
 
 	nodes.change(errRegistry)
-	nodes.change(nil) // and a registry that has lost everything
+	nodes.change(nil) // an empty list, as from a registry that has lost its data, is ignored too
 	one.forget()
 	two.forget()
 	awaitInUse(t, c, one, two)
 }
 
-// awaitLeft begins until a begin goes elsewhere a few times in a row, and checks
-// that the node gets no more of them.
+// awaitUnused begins transactions until 20 in a row have gone to other nodes than tc. It then checks that tc gets no
+// further begin requests.
 func awaitLeft(t *testing.T, c *client.Client, tc *fakeTC) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -131,8 +131,8 @@ func awaitLeft(t *testing.T, c *client.Client, tc *fakeTC) {
 	assert.Empty(t, requests[*protocol.GlobalBegin](tc))
 }
 
-// TestANodeOffTheListFinishesItsOwn: it may be draining. It keeps its connection,
-// its transactions and the orders for them; what is new goes elsewhere.
+// A node that is no longer listed may be draining. It keeps its connection and its open transactions, and can still
+// send phase-two requests. New transactions go to other nodes.
 func TestANodeOffTheListFinishesItsOwn(t *testing.T) {
 	leaving, staying := startTC(t), startTC(t)
 	nodes := newWatched(leaving)
@@ -156,11 +156,11 @@ func TestANodeOffTheListFinishesItsOwn(t *testing.T) {
 	leaving.hangUp()
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	nodes.change(nil, leaving.address, staying.address)
-	leaving.awaitKnown(known + 1) // listed again, it is connected again
+	leaving.awaitKnown(known + 1) // the client reconnects once the node is listed again
 	awaitInUse(t, c, leaving)
 }
 
-// TestANodeOffTheListIsNotConnectedAgain once it has closed the connection.
+// The client does not reconnect to an unlisted node after that node has closed the connection.
 func TestANodeOffTheListIsNotConnectedAgain(t *testing.T) {
 	leaving, staying := startTC(t), startTC(t)
 	nodes := newWatched(leaving, staying)
@@ -184,7 +184,7 @@ func TestANodeOffTheListIsNotConnectedAgain(t *testing.T) {
 	assert.Empty(t, requests[*protocol.RegisterTM](leaving))
 }
 
-// TestANodeOffTheListServesWhenNoOtherDoes: better than to fail.
+// If no listed node is connected, the client uses an unlisted node instead of failing.
 func TestANodeOffTheListServesWhenNoOtherDoes(t *testing.T) {
 	leaving, away := startTC(t), reserveTC(t)
 	nodes := newWatched(leaving)
@@ -193,13 +193,14 @@ func TestANodeOffTheListServesWhenNoOtherDoes(t *testing.T) {
 	for range 20 {
 		require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	}
-	leaving.hangUp() // the list may be an old one
+	leaving.hangUp() // the client reconnects, because the list may be stale
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	away.start()
 	awaitLeft(t, c, leaving)
 }
 
-// TestOldAddressesAreForAStart: a resolver that remembers gives them with an error.
+// A caching resolver returns stale addresses together with an error. The client uses them only if it knows no nodes
+// yet.
 func TestOldAddressesAreForAStart(t *testing.T) {
 	old, current := startTC(t), startTC(t)
 	nodes := newWatched()
@@ -209,10 +210,10 @@ func TestOldAddressesAreForAStart(t *testing.T) {
 	nodes.change(nil, current.address)
 	awaitInUse(t, c, current)
 	nodes.change(errRegistry, old.address)
-	awaitLeft(t, c, old) // what is known is better
+	awaitLeft(t, c, old) // the client prefers the nodes that it already knows
 }
 
-// TestOpenSaysThatTheRegistryIsAway, and leaves nothing behind.
+// If the registry is unreachable, Open returns the registry's error, and leaves no goroutine running.
 func TestOpenSaysThatTheRegistryIsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newWatched()
@@ -225,7 +226,7 @@ func TestOpenSaysThatTheRegistryIsAway(t *testing.T) {
 	})
 }
 
-// TestAnXIDOfJavaMayNameANodeInIPv6, without brackets.
+// Java writes an IPv6 address into an XID without brackets. The client still finds the node.
 func TestAnXIDOfJavaMayNameANodeInIPv6(t *testing.T) {
 	one, two := startTC(t), startTC(t)
 	c := open(t, client.Config{}, one, two)
@@ -237,7 +238,7 @@ func TestAnXIDOfJavaMayNameANodeInIPv6(t *testing.T) {
 	assert.Empty(t, requests[*protocol.GlobalStatusRequest](two))
 }
 
-// TestEveryNodeKnowsTheResources: whichever decides must reach them.
+// The client registers its resources with every node, because any node may have to send them phase-two requests.
 func TestEveryNodeKnowsTheResources(t *testing.T) {
 	one := startTC(t)
 	two := startTC(t)
@@ -253,8 +254,7 @@ func TestEveryNodeKnowsTheResources(t *testing.T) {
 	}
 }
 
-// TestARequestOfADeadNodeGoesToAnother: with a store that nodes share, any of
-// them can finish what one began.
+// If a node dies, its request goes to another node. Nodes that share a store can finish each other's transactions.
 func TestARequestOfADeadNodeGoesToAnother(t *testing.T) {
 	home, other := startTC(t), startTC(t)
 	nodes := newWatched(home, other)

@@ -113,7 +113,7 @@ func TestFailFastDuringAnOutage(t *testing.T) {
 		require.ErrorContains(t, err, "start `qiao server`")
 
 		tc.start()
-		time.Sleep(1250 * time.Millisecond) // the longest back-off
+		time.Sleep(1250 * time.Millisecond) // the longest reconnect backoff
 		_, err = timedRun(t, c)
 		require.NoError(t, err)
 	})

@@ -53,6 +53,7 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		d.log.Warn("the coordinator sent a message that is not an order", "address", conn.RemoteAddr(), "type", int(r.Message.TypeCode()))
 		return
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if q, ok := ext.ParseInquiry(r.Message); ok {
@@ -63,6 +64,7 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		}
 		key = taskKey{} // An inquiry is not about a single branch.
 	}
+
 	l := d.queues[resource]
 	if l == nil {
 		l = &taskQueue{resource: resource, limits: d.limits, accepted: make(map[taskKey]*task)}
@@ -160,8 +162,8 @@ func (d *dispatcher) schedule(ctx context.Context, l *taskQueue) {
 	}
 }
 
-// makeRoom is called when a task has run for slowAfter. It stops counting the task towards limits.prompt, so that
-// another task can start.
+// markSlow is called when a task has run for slowAfter. It stops counting the task towards limits.fast, so that another
+// task can start.
 func (d *dispatcher) makeRoom(ctx context.Context, l *taskQueue, o *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

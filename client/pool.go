@@ -28,11 +28,11 @@ var (
 // link is a connection to one coordinator node, on which the application has registered.
 type link struct {
 	conn *rpc.Conn
-	// address is the node's address as the Resolver returned it, and resolved is the peer's IP address and port. An XID
-	// may contain either.
+	// address is the node's address as the Resolver returned it, and remoteAddress is the peer's IP address and port.
+	// An XID may contain either.
 	address, resolved string
 	// advertised is the address in the XID of the first transaction that the node began for this client, or nil before
-	// that. Behind a load balancer, it differs from both address and resolved.
+	// that. Behind a load balancer, it differs from both address and remoteAddress.
 	advertised atomic.Pointer[string]
 	// can holds the capabilities that the node listed at registration.
 	can ext.Capabilities
@@ -94,8 +94,8 @@ type pool struct {
 
 	mu    sync.Mutex
 	links []*link
-	// generation is incremented for each resource that is registered. Comparing it with link.resources shows whether a
-	// connecting node has missed a resource.
+	// generation is incremented for each resource that is registered. Comparing it with link.confirmedGeneration shows
+	// whether a connecting node has missed a resource.
 	generation int
 	// changed is closed and replaced to wake the callers that wait for the pool's state to change.
 	changed chan struct{}
@@ -107,8 +107,8 @@ type pool struct {
 	// listed is the set of addresses that the Resolver returned last. managed is the set of addresses for which
 	// Client.keepConnected is running.
 	listed, managed map[string]bool
-	// listedSince records the order in which addresses were listed. lists counts the Resolver's results, and
-	// listedSince maps each listed address to the value of lists when the address was added.
+	// listedSince records the order in which addresses were listed. listVersion counts the Resolver's results, and
+	// listedSince maps each listed address to the value of listVersion when the address was added.
 	listedSince map[string]int
 	lists       int
 	// settled is true once the first comparison of the nodes has finished, timed out or been skipped. See
@@ -373,6 +373,7 @@ func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err er
 			best = rank
 		}
 	}
+
 	if found == nil && c.first && p.allRefuse() {
 		return nil, nil, p.connectErrorsLocked()
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The pauses between attempts to connect a node grow to seconds. They end as soon as a
-// request waits for a node, but that does not make attempts follow each other at once.
+// The reconnect backoff grows to several seconds. It is shortened as soon as a request waits for a node, but never to
+// zero.
 func TestWhoWaitsForANodeHasItConnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const manyFailures = 20

@@ -17,8 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Open waits for a server that does not answer, but not for one whose certificate the client
-// does not accept.
+// Open waits for a server that does not respond, but fails immediately if the client rejects the server's certificate.
 func TestOpenDoesNotWaitForARefusalToEnd(t *testing.T) {
 	t.Parallel()
 	a := testenv.NewAuthority(t)
@@ -40,7 +39,7 @@ func TestOpenDoesNotWaitForARefusalToEnd(t *testing.T) {
 			}(nc.(*tls.Conn))
 		}
 	}()
-	// The test's own deadline ends it if Open waits.
+	// If Open waited, the test would run into its own deadline.
 	_, err = client.Open(t.Context(), client.Config{
 		Addresses: []string{l.Addr().String()}, ApplicationID: "shop", TMTimeout: 24 * time.Hour, TLS: &tls.Config{RootCAs: x509.NewCertPool()},
 	})
@@ -48,7 +47,8 @@ func TestOpenDoesNotWaitForARefusalToEnd(t *testing.T) {
 	require.ErrorContains(t, err, "name the authority that issued the server's certificate")
 }
 
-// A node that has too much to do is asked again, later each time, and not without end.
+// The client retries a request that an overloaded node has refused, with a growing backoff and a limited number of
+// retries.
 func TestABusyNodeIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	tc := startTC(t)

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A registry that speaks only TLS ends the connection without a word. The client says what to do.
+// A registry that requires TLS closes a plain connection without an explanation. The client's error must suggest the
+// remedy.
 func TestARegistryThatWantsTLS(t *testing.T) {
 	t.Parallel()
 	a := testenv.NewAuthority(t)

@@ -36,6 +36,7 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 		message.ApplicationData = ext.WithHoldsLocks("")
 	}
 	question := request{message: message, xid: r.XID, needs: ext.CanReserve}
+
 	for left := max(r.Wait, 0); ; {
 		question.keptFor = min(left, maxReservationWait)
 		question.wait = ext.MillisOf(question.keptFor)

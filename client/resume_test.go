@@ -32,10 +32,10 @@ func TestReconnectingResumesTheSession(t *testing.T) {
 			if c := nc.(*tls.Conn); c.HandshakeContext(t.Context()) == nil {
 				select {
 				case resumed <- c.ConnectionState().DidResume:
-				default: // the test has what it wants
+				default: // the test has already received enough results
 				}
 				_ = c.CloseWrite()
-				_, _ = io.Copy(io.Discard, c) // closing at once could cost the client its ticket
+				_, _ = io.Copy(io.Discard, c) // if the server closed immediately, the client might lose its session ticket
 			}
 			_ = nc.Close()
 		}

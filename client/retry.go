@@ -54,20 +54,26 @@ func (r request) repeatsAfterSilence() bool {
 type outcome int
 
 const (
-	answered outcome = iota // answered means that the response is final: every node would give the same response.
+	// answered means that the response is final: every node would give the same response.
+	answered outcome = iota
 	// refused means that the node returned a failure that may be transient or specific to that node. The request may
 	// have been executed.
 	refused
-	// notHere means that the node refused without executing the request, because another node is the leader, or because
-	// the transaction or the node is busy.
+	// refusedUnexecuted means that the node refused without executing the request, because another node is the leader,
+	// or because the transaction or the node is busy.
 	notHere
-	leaving     // leaving means that the node refused without executing the request, because it accepts no new transactions.
-	unwritten   // unwritten means that the coordinator's store failed, and the request was not executed.
-	unconfirmed // unconfirmed means that the coordinator's store failed, and the request may have been executed.
-	unsent      // unsent means that the request was not sent, because the connection is broken or overloaded.
+	// nodeLeaving means that the node refused without executing the request, because it accepts no new transactions.
+	leaving
+	// storeUnwritten means that the coordinator's store failed, and the request was not executed.
+	unwritten
+	// storeUnconfirmed means that the coordinator's store failed, and the request may have been executed.
+	unconfirmed
+	// unsent means that the request was not sent, because the connection is broken or overloaded.
+	unsent
 	// unanswered means that the request was sent, but the connection broke or the wait ended before a response came.
 	unanswered
-	unsendable // unsendable means that the request itself is at fault, so that no connection can send it.
+	// unsendable means that the request itself is at fault, so that no connection can send it.
+	unsendable
 )
 
 func outcomeOf(answer rpc.Response, err error) outcome {

@@ -26,7 +26,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// action is a resource of type TCC that remembers the branches it confirmed.
+// action is a TCC resource that records the branches that it has confirmed.
 type action struct {
 	resource
 	confirmed chan int64
@@ -39,8 +39,8 @@ func (a *action) Commit(_ context.Context, b rm.Branch) (protocol.BranchStatus, 
 	return protocol.BranchPhaseTwoCommitted, nil
 }
 
-// commitsOneBranch registers a branch in a transaction and commits it: there must be
-// that branch and no other. registered is called in between.
+// commitsOneBranch registers a branch in a transaction, commits, and checks that exactly that branch is confirmed. It
+// calls registered between the registration and the commit.
 func commitsOneBranch(t *testing.T, cfg client.Config, registered func()) {
 	t.Helper()
 	cfg.ApplicationID, cfg.Logger = "order-service", slog.New(slog.DiscardHandler)
@@ -70,9 +70,9 @@ func TestARegistrationWhoseConnectionBreaksIsAskedForAgain(t *testing.T) {
 	commitsOneBranch(t, client.Config{Addresses: []string{r.Address()}}, nothingMore)
 }
 
-// The answer does not come, and the connection does not break either.
+// The client retries a registration if no response comes although the connection stays open.
 func TestARegistrationThatIsNotAnsweredIsAskedForAgain(t *testing.T) {
-	t.Parallel() // it waits most of its time
+	t.Parallel() // the test spends most of its time waiting
 	address := servertest.Start(t)
 	var held atomic.Bool
 	over := make(chan struct{})
@@ -88,14 +88,15 @@ func TestARegistrationThatIsNotAnsweredIsAskedForAgain(t *testing.T) {
 		addresses = append(addresses, r.Address())
 	}
 	release := sync.OnceFunc(func() { close(over) })
-	t.Cleanup(release) // before the relays are closed, which wait for it
+	t.Cleanup(release) // this runs before the relays are closed, because closing a relay waits for its trap
 	commitsOneBranch(t, client.Config{Addresses: addresses, RMTimeout: patience / 5}, release)
 	require.True(t, held.Load())
 }
 
-// An answer that comes after the client has asked again is as good; here no other comes.
+// A response to the first attempt is accepted even if it arrives after the retry. In this test, the retry gets no
+// response.
 func TestALateAnswerCounts(t *testing.T) {
-	t.Parallel() // it waits most of its time
+	t.Parallel() // the test spends most of its time waiting
 	r := relay.New(t)
 	r.LeadTo(servertest.Start(t))
 	askedAgain := make(chan struct{})
@@ -114,7 +115,7 @@ func TestALateAnswerCounts(t *testing.T) {
 	commitsOneBranch(t, client.Config{Addresses: []string{r.Address()}, RMTimeout: patience / 5}, release)
 }
 
-// unsure is a store that once writes a branch and does not say so.
+// lostAckStore is a store that writes the first branch, but reports an error for that write.
 type unsure struct {
 	storage.Store
 	failed atomic.Bool

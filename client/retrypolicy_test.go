@@ -12,14 +12,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// Each line is what follows an attempt at a request of that kind.
+// Each row describes a request and the outcome of an attempt, and has the decision that must follow.
 func TestRetryPolicy(t *testing.T) {
-	const none, key, keyAtOurs = 0, 1, 2 // the request has no key; has one; and the node knows keys
+	const none, key, keyAtOurs = 0, 1, 2 // no idempotency key; a key at a Java node; a key at a Qiao node
 	const first, late = 0, maxRetries
 	for _, test := range []struct {
 		kind     requestKind
 		event    outcome
-		doubt    bool // before this attempt
+		doubt    bool // an earlier attempt may have been executed
 		key      int
 		refusals int
 		want     retryDecision
@@ -54,7 +54,7 @@ func TestRetryPolicy(t *testing.T) {
 		{kindRollback, refused, false, none, first, retryAny},
 		{kindCommit, refused, false, none, late, returnResponse},
 		{kindIdempotent, refused, false, none, first, returnResponse},
-		{kindRegister, refused, true, keyAtOurs, first, returnResponse}, // such as a row that is locked
+		{kindRegister, refused, true, keyAtOurs, first, returnResponse}, // for example, a row is locked
 
 		{kindCommit, unwritten, false, none, late, retryAny},
 		{kindCommit, unconfirmed, false, none, late, retryAny},
@@ -73,7 +73,7 @@ func TestRetryPolicy(t *testing.T) {
 		assert.Equal(t, test.want, s.next(), "%+v", s)
 	}
 	for event, verdicts := range map[outcome][2]retryDecision{refused: {returnResponse, retryAny}, unwritten: {giveUp, retryAny}} {
-		for i, several := range []bool{false, true} { // another node may begin
+		for i, several := range []bool{false, true} { // with several nodes, another node may accept the begin
 			assert.Equal(t, verdicts[i], retryState{kind: kindBegin, outcome: event, several: several}.next())
 		}
 	}

@@ -18,7 +18,8 @@ import (
 
 const day = 24 * time.Hour
 
-// startPatientTC starts a node that holds long time-outs. Its leader is of an earlier release unless it confirms.
+// startLongTimeoutTC starts a node that supports long timeouts. If confirms is false, the node acts as if its leader
+// were of an earlier release, and does not confirm the timeout.
 func startPatientTC(t *testing.T, confirms bool) *fakeTC {
 	tc := startTC(t)
 	tc.on(func(r rpc.Request) (answer, bool) {
@@ -101,7 +102,7 @@ func TestALongTimeoutGoesToANodeThatHoldsIt(t *testing.T) {
 		earlier := startTC(t)
 		current := startPatientTC(t, true)
 		c := open(t, client.Config{}, earlier, current)
-		synctest.Wait() // until both are connected
+		synctest.Wait() // wait until both nodes are connected
 		for range 30 {
 			_, err := c.Saga().Begin(t.Context(), "order", 30*day)
 			require.NoError(t, err)

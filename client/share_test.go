@@ -19,8 +19,9 @@ import (
 
 type booking struct{ Number int }
 
-// A hotel's process loses the coordinator while it books a room. The transaction is rolled back meanwhile, and another process is told to
-// cancel the booking, of which it does not know the number. The first one must hear that its number comes too late, before it books.
+// A hotel's process loses its connection to the coordinator while it books a room. Meanwhile the transaction is rolled
+// back, and a second process must cancel the booking without knowing the booking number. Before it books, the first
+// process must learn that it is too late to share that number.
 func TestANumberThatComesAfterTheCancel(t *testing.T) {
 	address := servertest.Start(t)
 	r := relay.New(t)

@@ -49,7 +49,7 @@ type task struct {
 	number uint64
 	// slowRetry is true if the branch's previous task was slow and failed.
 	slowRetry bool
-	// prompt is true while the task is running and counts towards limits.prompt.
+	// countsAsFast is true while the task is running and counts towards limits.fast.
 	prompt bool
 	// parked is true if the task has started, but no longer counts towards any limit.
 	parked bool
@@ -70,10 +70,12 @@ type taskQueue struct {
 	limits   limits
 	// running holds the current number of tasks that count towards each limit.
 	running limits
-	parked  int
+	// parked counts the tasks that are parked (see task.parked).
+	parked int
 	// waiting and slowRetries hold the ordinary tasks and the slow retries that have not started yet.
 	waiting, slowRetries []*task
-	arrived              uint64
+	// arrived counts the tasks that have been added. It provides task.arrival.
+	arrived uint64
 	// accepted indexes the queued and running tasks that have a key.
 	accepted map[taskKey]*task
 	// full is set when a task is dropped, and cleared when the queue has shrunk to a quarter of its capacity. It
@@ -143,7 +145,7 @@ func (q *taskQueue) nextList() *[]*task {
 	return nil
 }
 
-// demote stops counting a task towards limits.prompt.
+// demote stops counting a task towards limits.fast.
 func (q *taskQueue) demote(t *task) {
 	if t.prompt {
 		t.prompt = false

@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// hangingAction is an action whose confirms hang until their context ends, except for branch 0.
+// hangingAction is a TCC action whose confirms hang until their context ends. Only the confirm of branch 0 returns
+// immediately.
 type hangingAction struct {
 	t           *testing.T
 	coordinator *rpc.Conn
@@ -83,7 +84,7 @@ func confirm(branch int) protocol.Message {
 	return &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: int64(branch), Type: protocol.TypeTCC, ResourceID: "action"}}
 }
 
-// hang sends the confirms of n branches that hang.
+// hang sends confirm requests for n branches, all of which hang.
 func (a *hangingAction) hang(n int) {
 	for i := range n {
 		a.coordinator.Go(confirm(1+i), 15*time.Second, func(protocol.Message, error) {})
@@ -91,7 +92,7 @@ func (a *hangingAction) hang(n int) {
 	synctest.Wait()
 }
 
-// delay returns how long a healthy confirm takes.
+// delay returns how long the confirm of branch 0, which does not hang, takes.
 func (a *hangingAction) delay() time.Duration {
 	began := time.Now()
 	_, err := a.coordinator.Call(a.t.Context(), confirm(0), nil)
@@ -115,7 +116,7 @@ func TestRetriesOfHangingCallsLeaveRoomForOthers(t *testing.T) {
 		a := serveHangingAction(t, Config{})
 		for round := range 40 {
 			a.hang(hanging)
-			if round >= 10 { // each has had its first attempt
+			if round >= 10 { // by now, every hanging branch has had its first attempt
 				require.Zero(t, a.delay())
 			}
 			time.Sleep(30 * time.Second)

@@ -10,14 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// However many callers come again, a node that begins a hundred transactions a second is asked for not many more than two
-// hundred, and for all that are wanted as soon as it begins them.
+// A node that accepts 100 transactions per second gets little more than 200 begin requests per second, however many
+// callers retry. Once the node accepts all requests again, the throttle lets all of them through.
 func TestThrottleLimitsBeginsAtABusyNode(t *testing.T) {
 	var c throttle
 	now := time.Unix(1000, 0)
 	refusal := rpc.Response{Head: map[string]string{protocol.HeadBusy: "200"}}
 	room := 0.0
-	offer := func(most float64) (asked, begun int) { // a thousand callers in a second
+	offer := func(most float64) (asked, begun int) { // simulates 1000 begin requests in one second
 		for range 1000 {
 			now = now.Add(time.Millisecond)
 			room = min(room+most/1000, 10)

@@ -45,6 +45,7 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	if _, _, err := xid.Parse(result.XID); err != nil {
 		return "", fmt.Errorf("%w: it answered begin with a %w", tm.ErrRefused, err)
 	}
+
 	begun := ext.ParseBegun(answer.Head)
 	if long.Valid {
 		t.c.shortened.warn(t.c.log, name, timeout, begun.Timeout)
@@ -57,7 +58,7 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	return result.XID, nil
 }
 
-// Commit asks the coordinator to commit transaction x, and returns the resulting status. It retries until the deadline,
+// Commit asks the coordinator to commit a transaction, and returns the resulting status. It retries until the deadline,
 // because the transaction has already done all its work.
 func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	check := txlabel.CheckOf(ctx)
@@ -104,7 +105,7 @@ func (t transactions) afterTimeout(ctx context.Context, x string) (protocol.Glob
 	return status, nil
 }
 
-// Rollback asks the coordinator to roll back transaction x, and returns the resulting status. It waits less long for
+// Rollback asks the coordinator to roll back a transaction, and returns the resulting status. It waits less long for
 // the response than Commit does, before it queries the status instead.
 func (t transactions) Rollback(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	status, _, err := t.RollbackTelling(ctx, x)
@@ -133,12 +134,12 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 	return outcome.Status, conflict, nil
 }
 
-// decide sends a commit or rollback request, and retries until the coordinator has received it. It normally returns the
-// response, with StatusUnKnown.
+// sendDecision sends a commit or rollback request, and retries until the coordinator has received it. It normally
+// returns the response, with StatusUnKnown.
 //
-// The coordinator may respond only after phase two of the branches, which can take long. So decide waits for the
-// response for at most the duration most, and stops early enough before the deadline to query the transaction's status.
-// If that status shows a decision, decide returns the status instead of a response.
+// The coordinator may respond only after phase two of the branches, which can take long. So sendDecision waits for the
+// response for at most maxWait, and stops early enough before the deadline to query the transaction's status. If that
+// status shows a decision, sendDecision returns the status instead of a response.
 func (t transactions) decide(caller context.Context, op string, r request, most time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
 	ctx := withRequestTimeout(caller, t.c.timeouts.Load().tm)
 	defer ctx.release()
@@ -169,7 +170,7 @@ func (t transactions) decide(caller context.Context, op string, r request, most 
 	}
 }
 
-// statusTime is a divisor: decide reserves one fifth of the remaining time for a status query.
+// statusQueryDivisor makes sendDecision reserve one fifth of the remaining time for a status query.
 const statusTime = 5
 
 // isDecided reports whether s shows that the coordinator has decided to commit or to roll back. StatusFinished does
@@ -205,8 +206,8 @@ func (t transactions) call(ctx context.Context, op string, r request) (reply, er
 	return t.callWithin(ctx, t.c.timeouts.Load().tm, op, r)
 }
 
-// callWithin sends a transaction manager's request with the timeout patience. It converts a refusal to an error of
-// package tm.
+// callWithin sends a transaction manager's request with the given timeout. It converts a refusal to an error of package
+// tm.
 func (t transactions) callWithin(ctx context.Context, patience time.Duration, op string, r request) (reply, error) {
 	answer, err := t.c.call(ctx, patience, op, r)
 	result, ok := protocol.ResultOf(answer.Message)

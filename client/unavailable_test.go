@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A program that knows the errors of one package finds those of the other, too.
+// The errors for an unavailable coordinator are the same in packages tm and rm, so a program can match either name.
 func TestUnavailableIsOneType(t *testing.T) {
 	for _, err := range []error{
 		&tm.Unavailable{Op: "begin", SafeToRetry: true, Cause: errors.New("gone")},

@@ -10,20 +10,20 @@ import (
 	"syscall"
 )
 
-// The nodes of these tests are reached in memory. So no other process can have their ports, and a test that is about time
-// runs in testing/synctest, where nothing is late.
+// These tests connect to their nodes in memory. So no other process can take their ports, and tests that depend on time
+// can run under testing/synctest, where a busy machine causes no delays.
 var (
-	ports    sync.Map // the *port of each node that listens, by its address
+	ports    sync.Map // maps the address of each listening node to its *memListener
 	lastPort atomic.Uint32
 )
 
-// freeAddress returns one that no other test has.
+// freeAddress returns an address that no other test uses.
 func freeAddress() string {
 	const first, count = 1024, 60_000
 	return netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(first+lastPort.Add(1)%count)).String()
 }
 
-// port is a net.Listener.
+// memListener is an in-memory net.Listener.
 type port struct {
 	address netip.AddrPort
 	arrived chan net.Conn
@@ -58,7 +58,8 @@ func (p *port) Close() error {
 	return nil
 }
 
-// wire is a client's end of a connection. It knows its peer by number, as one of TCP does.
+// memConn is the client's end of an in-memory connection. Like a TCP connection, it reports its peer's IP address and
+// port.
 type wire struct {
 	net.Conn
 	peer net.Addr

@@ -44,7 +44,7 @@ func WithXA(ctx context.Context, options ...XAOption) context.Context {
 	return context.WithValue(ctx, xaKey{}, true)
 }
 
-// underXA reports whether ctx asks for an XA branch.
+// wantsXA reports whether ctx asks for an XA branch and carries a global transaction.
 func underXA(ctx context.Context) bool { return ctx.Value(xaKey{}) != nil && wrap.XID(ctx) != "" }
 
 // hybridConnector implements Config.AlsoXA. Its connections use AT by default, and run each local transaction that has
@@ -84,12 +84,12 @@ func (c hybridConnector) Close() error { return errors.Join(c.xa.Close(), c.Conn
 type hybridConn struct {
 	wrap.Conn
 	xa *xa.Connector
-	// branch is the connection of the open XA transaction, or nil if there is none.
+	// xaBranch is the connection of the open XA transaction, or nil if there is none.
 	branch wrap.Conn
-	// inTx is true while an AT transaction is open.
+	// inATTx is true while an AT transaction is open.
 	inTx bool
 	// joinable is the open local transaction if it was begun outside of a global transaction and has run no statement
-	// yet. Its first statement can still switch it to XA; see join.
+	// yet. Its first statement can still switch it to XA; see switchToXA.
 	joinable *watchedTx
 	// beginAgain repeats the BeginTx call of joinable. It takes only the values from the statement's context, because
 	// that context may be cancelled before the commit.
@@ -107,15 +107,16 @@ func (c withValuesOf) Value(key any) any { return c.value(key) }
 // needsXA reports whether work must run on an XA connection.
 func (c *hybridConn) needsXA(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
 
-// join switches an empty local transaction to XA. It must be called before each statement. If the transaction was begun
-// outside of a global transaction, and its first statement has a WithXA context, join replaces it with an XA branch.
-// Joining a global transaction under AT needs no help here: the AT connection does that itself.
+// switchToXA switches an empty local transaction to XA. It must be called before each statement. If the transaction was
+// begun outside of a global transaction, and its first statement has a WithXA context, switchToXA replaces it with an
+// XA branch. Joining a global transaction under AT needs no help here: the AT connection does that itself.
 func (c *hybridConn) join(ctx context.Context) error {
 	tx := c.joinable
 	c.joinable = nil
 	if tx == nil || !underXA(ctx) {
 		return nil
 	}
+	// Clear inATTx first, because route refuses an XA branch while an AT transaction is open.
 	c.inTx = false
 	branch, err := c.beginAgain(ctx)
 	if err != nil {
@@ -124,6 +125,7 @@ func (c *hybridConn) join(ctx context.Context) error {
 		return err
 	}
 	_ = tx.Tx.Rollback() // if this fails, the connection is dropped from the pool
+	// database/sql holds the pointer tx, so overwrite its target with the XA branch.
 	*tx = *branch.(*watchedTx)
 	return nil
 }

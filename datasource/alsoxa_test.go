@@ -24,15 +24,15 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// patience ends a test that hangs.
+// testTimeout is a generous timeout that ends a test which hangs.
 const patience = time.Minute
 
-// shop is a database under AT and XA, and a real coordinator.
+// shop is a test fixture: a database that is open under AT and XA, and a real coordinator.
 type shop struct {
 	*testing.T
 	tm *tm.Manager
 	db *sql.DB
-	// driver is its name.
+	// driver is the name of the database's driver.
 	driver string
 }
 
@@ -78,7 +78,8 @@ func (s *shop) exec(ctx context.Context, statement string) {
 	require.NoError(s, err, statement)
 }
 
-// begin begins a global transaction. end ends it and waits for all its branches.
+// begin begins a global transaction. The returned function commits it or rolls it back, and waits until all its
+// branches have finished.
 func (s *shop) begin() (ctx context.Context, end func(commit bool)) {
 	s.Helper()
 	tx, err := s.tm.Begin(s.Context(), tm.Options{Timeout: 10 * patience})
@@ -104,8 +105,8 @@ func (s *shop) number(query string) (n int) {
 	return n
 }
 
-// TestABranchUnderXAKeepsOutOfATs: it does not commit while an open AT branch has changed a
-// row of its tables, be it one that changes by a foreign key only.
+// An XA branch must not commit while an open AT branch has changed a row in one of the XA branch's tables. That
+// includes a table that the XA branch changes only through a foreign key.
 func TestABranchUnderXAKeepsOutOfATs(t *testing.T) {
 	onShops(t, func(s *shop) {
 		first, endFirst := s.begin()
@@ -136,8 +137,8 @@ func TestABranchUnderXAKeepsOutOfATs(t *testing.T) {
 	})
 }
 
-// TestATKeepsOutOfABranchUnderXA: an AT branch waits for rows that a branch under XA has
-// changed until its global transaction ends, and then works on what is there.
+// An AT branch waits for rows that an XA branch has changed, until the XA branch's global transaction ends. It then
+// works on the values that the commit or rollback has left.
 func TestATKeepsOutOfABranchUnderXA(t *testing.T) {
 	onShops(t, func(s *shop) {
 		for _, commit := range []bool{false, true} {
@@ -167,7 +168,8 @@ func TestATKeepsOutOfABranchUnderXA(t *testing.T) {
 	})
 }
 
-// TestWhatCannotBeIsolated is refused before anything is changed, unless that is accepted.
+// A statement whose XA branch cannot be isolated from AT branches is refused before it changes anything, unless the
+// caller passes NoIsolation.
 func TestWhatCannotBeIsolated(t *testing.T) {
 	for _, server := range testenv.MySQLServers() {
 		t.Run(server.Name, func(t *testing.T) {
@@ -196,7 +198,7 @@ func TestWhatCannotBeIsolated(t *testing.T) {
 		})
 	}
 
-	// A coordinator that answers for rows only.
+	// This coordinator can report locks only for single rows, not for whole tables.
 	dsn := testenv.PostgreSQL(t)
 	prepared(t, "pgx", dsn)
 	db, err := datasource.Open(t.Context(), &coordinator{}, datasource.Config{Driver: "pgx", DSN: dsn, AlsoXA: true})
@@ -207,7 +209,8 @@ func TestWhatCannotBeIsolated(t *testing.T) {
 	require.ErrorIs(t, err, datasource.ErrNotIsolated)
 }
 
-// TestChangesOfTheSchemaUnderXA: a table that is dropped or renamed was there before.
+// A table that an XA branch drops or renames is still checked for the locks of AT branches, although it no longer
+// exists under that name.
 func TestChangesOfTheSchemaUnderXA(t *testing.T) {
 	s := openShop(t, "pgx", testenv.PostgreSQL(t))
 	first, endFirst := s.begin()
@@ -224,8 +227,8 @@ func TestChangesOfTheSchemaUnderXA(t *testing.T) {
 	assert.Equal(t, 10, s.number("SELECT n FROM another"))
 }
 
-// TestPartitionsUnderXA: AT locks a row under the name of the table that its statement names,
-// which may be that of the partition or of the table above it.
+// AT locks a row under the table name that its statement uses, which may be the partition or the parent table. An XA
+// branch must detect the conflict if it uses the other name.
 func TestPartitionsUnderXA(t *testing.T) {
 	s := openShop(t, "pgx", testenv.PostgreSQL(t))
 	s.exec(t.Context(), "CREATE TABLE sale (id INT PRIMARY KEY, n INT) PARTITION BY RANGE (id)")
@@ -243,8 +246,8 @@ func TestPartitionsUnderXA(t *testing.T) {
 	}
 }
 
-// TestTheDriversOwnConnectionUnderXA: pgx's CopyFrom takes part in a global transaction.
-// MySQL does not tell what was done.
+// Under XA, pgx's CopyFrom on the driver's own connection takes part in a global transaction. MySQL does not report
+// which tables such work has changed.
 func TestTheDriversOwnConnectionUnderXA(t *testing.T) {
 	onShops(t, func(s *shop) {
 		conn, err := s.db.Conn(s.Context())
@@ -277,7 +280,8 @@ func TestTheDriversOwnConnectionUnderXA(t *testing.T) {
 	})
 }
 
-// TestAlsoXALeavesOtherWorkAlone: outside of a global transaction a query has the driver's answer, and an error the driver's type.
+// Outside of a global transaction, AlsoXA changes nothing: a query returns the driver's result, and an error has the
+// driver's type.
 func TestAlsoXALeavesOtherWorkAlone(t *testing.T) {
 	onShops(t, func(s *shop) {
 		query := "SELECT n FROM item WHERE id = $1"
@@ -293,7 +297,7 @@ func TestAlsoXALeavesOtherWorkAlone(t *testing.T) {
 	})
 }
 
-// TestScopesUnderXA: a local transaction is in one mode from its beginning to its end.
+// A local transaction stays in one mode, AT or XA, from its beginning to its end.
 func TestScopesUnderXA(t *testing.T) {
 	s := openShop(t, "pgx", testenv.PostgreSQL(t))
 	s.db.SetMaxOpenConns(1)
@@ -328,7 +332,8 @@ func TestScopesUnderXA(t *testing.T) {
 	assert.Equal(t, 16, s.number("SELECT n FROM item WHERE id = 1"))
 }
 
-// The branch runs on a session of its own, which alone sees its table, and has its locks.
+// An XA branch runs on its own session. Only that session sees a table that the branch has created, and holds the
+// branch's locks, so statements must be prepared there.
 func TestAStatementIsPreparedInItsBranchUnderXA(t *testing.T) {
 	s := openShop(t, "pgx", testenv.PostgreSQL(t))
 	ctx, end := s.begin()
@@ -346,7 +351,8 @@ func TestAStatementIsPreparedInItsBranchUnderXA(t *testing.T) {
 	assert.Equal(t, 7, s.number("SELECT n FROM fresh"))
 }
 
-// database/sql keeps a statement with the connection on which a transaction has prepared it.
+// database/sql caches a statement with the connection on which a transaction has prepared it. A statement that was
+// first prepared in an XA branch must therefore also work under AT later.
 func TestAStatementOfABranchUnderXAIsUsedUnderAT(t *testing.T) {
 	s := openShop(t, "pgx", testenv.PostgreSQL(t))
 	s.db.SetMaxIdleConns(0)

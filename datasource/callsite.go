@@ -11,7 +11,7 @@ import (
 
 const (
 	sdk = "github.com/qiao-tx/qiao/"
-	// siteFrames is how many stack frames callSite shows from the main module, and how many from other modules. One
+	// maxSiteFrames is how many stack frames callSite shows from the main module, and how many from other modules. One
 	// would be too few, because the nearest frame may be generated code, or a helper that all writes share.
 	siteFrames = 3
 )
@@ -88,6 +88,7 @@ func inSDK(f runtime.Frame) bool {
 func within(f runtime.Frame, paths ...string) bool {
 	return slices.ContainsFunc(paths, func(path string) bool {
 		rest, found := strings.CutPrefix(f.Function, path)
+		// The path must be followed by "." (a function of the package) or by "/" (a subpackage).
 		return found && strings.IndexAny(strings.TrimPrefix(rest, "_test"), "./") == 0
 	})
 }

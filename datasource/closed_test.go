@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A process that has closed its database and goes on leaves what is to be done there to another process of its application.
+// If a process has closed its database but keeps running, another process of the same application must carry out the
+// phase-two requests for that database.
 func TestOrdersForAClosedDatabase(t *testing.T) {
 	t.Parallel()
 	dsn := testenv.SQLite(t)

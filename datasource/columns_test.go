@@ -13,14 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/exacttest"
 )
 
-// column is a column whose values lose something wherever a way is not exact.
+// column describes a test column whose values reveal any conversion that is not exact.
 type column struct {
 	name, declared string
-	// values are arguments that an application gives.
+	// values generates arguments that an application might pass.
 	values *rapid.Generator[any]
-	// shown is an expression whose text differs for any two different values; %s is the column.
+	// shown is an SQL expression whose text differs for any two different values. %s stands for the column.
 	shown string
-	// key is the declaration as the primary key, if the column can be one.
+	// key is the column's declaration as a primary key. It is empty if the column cannot be a primary key.
 	key string
 }
 
@@ -28,11 +28,11 @@ func anyOf(of ...*rapid.Generator[any]) *rapid.Generator[any] { return rapid.One
 
 func fixed(values ...any) *rapid.Generator[any] { return rapid.SampledFrom(values) }
 
-// integers are numbers of 64 bits, also as texts.
+// integers generates 64-bit integers, both as numbers and as strings.
 var integers = anyOf(exacttest.Integers().AsAny(), rapid.Map(exacttest.Integers(), func(n int64) any { return fmt.Sprint(n) }), fixed(0, int8(-1), uint16(7)))
 
-// texts have characters of every length in UTF-8, and what has a meaning in SQL, in lock keys
-// and in undo records.
+// texts generates strings with UTF-8 characters of every length, and with characters that have a special meaning in
+// SQL, in lock keys or in undo records.
 func texts(longest int) *rapid.Generator[any] {
 	odd := rapid.SampledFrom([]string{"", " ", "桥 🌉", "👩‍👩‍👧‍👦", "张三's", `\`, `\'`, `"; --`, "a,b;c:d_e", "ß", "e\u0301", "\u00e9", "null", "NULL", "a ", " a", "A", "a", "\t\r\n", "\ufeffx", "%_", "$1 ? :a @b", "<&>\u2028", "0", "1e3"})
 	random := rapid.Map(rapid.StringN(0, longest, longest*4), func(s string) string { return strings.ReplaceAll(s, "\x00", "") })
@@ -40,12 +40,13 @@ func texts(longest int) *rapid.Generator[any] {
 	return anyOf(text.AsAny(), rapid.Map(text, func(s string) any { return sql.NullString{String: s, Valid: s != "NULL"} }))
 }
 
-// octets are bytes, among them those that are no text and those that are.
+// octets generates byte slices, which may or may not be valid text.
 func octets(shortest, longest int) *rapid.Generator[any] {
 	return rapid.SliceOfN(rapid.OneOf(rapid.Byte(), rapid.SampledFrom([]byte{0, 0xff, '\'', '\\', 0x1a, ' '})), shortest, longest).AsAny()
 }
 
-// decimals have up to so many digits on each side of the point.
+// decimals generates decimal numbers with up to whole random digits before the point and up to fraction digits after
+// it.
 func decimals(whole, fraction int) *rapid.Generator[any] {
 	digits := rapid.RuneFrom([]rune("0123456789"))
 	return rapid.Custom(func(t *rapid.T) any {
@@ -57,7 +58,8 @@ func decimals(whole, fraction int) *rapid.Generator[any] {
 	})
 }
 
-// moments are times with microseconds and the zone of some application, besides the edges of a type.
+// moments generates times with microsecond precision in several time zones. It also generates the given edge values of
+// a column type.
 func moments(from, to time.Time, edges ...any) *rapid.Generator[any] {
 	zones := []*time.Location{time.UTC, time.FixedZone("+08:00", 8*3600), time.FixedZone("-03:30", -12600)}
 	random := rapid.Custom(func(t *rapid.T) any {
@@ -71,7 +73,7 @@ func day(year int, month time.Month, day int) time.Time {
 	return time.Date(year, month, day, 0, 0, 0, 0, time.UTC)
 }
 
-// documents are JSON that each database takes.
+// documents generates JSON documents that every database accepts.
 var documents = rapid.Map(exacttest.Values(2), func(v any) any {
 	text, err := json.Marshal(v)
 	if err != nil {
@@ -86,7 +88,7 @@ var (
 	flags   = fixed(true, false)
 )
 
-// mysqlColumns are those of MariaDB and MySQL.
+// mysqlColumns are the test columns for MariaDB and MySQL.
 var mysqlColumns = []column{
 	{"i", "BIGINT", integers, "%s", "BIGINT"},
 	{"u", "BIGINT UNSIGNED", anyOf(rapid.Uint64().AsAny(), fixed(uint64(math.MaxUint64), "18446744073709551615", 0)), "%s", "BIGINT UNSIGNED"},
@@ -134,7 +136,7 @@ var postgresColumns = []column{
 	{"ta", "TEXT[]", fixed(`{}`, `{a,"b,c",NULL,"NULL","","桥"}`), "%s", ""},
 }
 
-// sqliteColumns: any of them holds anything.
+// sqliteColumns are the test columns for SQLite, where a column of any declared type can hold any value.
 var sqliteColumns = func() (columns []column) {
 	anything := anyOf(integers, texts(60), octets(0, 40), decimals(40, 30), floats, flags, documents,
 		moments(day(1, 1, 2), day(9999, 12, 30), "2024-02-29 23:59:59.999999", "24:00:00"))

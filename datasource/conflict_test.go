@@ -23,7 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// hats is a client, and a database with a row of stock.
+// openHatStock returns a client, and a database whose table stock has one row.
 func hats(t *testing.T, cfg datasource.Config) (c *client.Client, db *sql.DB) {
 	t.Helper()
 	return hatsUnderPreset(t, 0, cfg)
@@ -49,8 +49,8 @@ func hatsUnderPreset(t *testing.T, preset int, cfg datasource.Config) (c *client
 	return c, db
 }
 
-// A service meets a row that another transaction has locked. Its caller gets an answer such as HTTP 500, and still learns from
-// Run that it may try again.
+// A service finds a row that another transaction has locked. The service's caller gets only a generic response, such as
+// HTTP 500, but Run still reports the lock conflict, so that the caller can retry.
 func TestTheCallerOfAServiceLearnsOfAConflict(t *testing.T) {
 	ctx := t.Context()
 	c, db := hats(t, datasource.Config{LockWait: time.Millisecond})
@@ -83,8 +83,8 @@ func TestTheCallerOfAServiceLearnsOfAConflict(t *testing.T) {
 	require.Equal(t, answer, err)
 }
 
-// A statement that lacks the context waits for the transaction that it should belong to. Whoever ran that again after the
-// conflict would do so for ever.
+// A statement that lacks the transaction's context waits for a lock of the transaction that it should belong to. Run
+// must not report that as a lock conflict, because a caller would then retry forever.
 func TestAConflictWithTheTransactionItself(t *testing.T) {
 	c, db := hats(t, datasource.Config{HoldWait: time.Millisecond, LockWait: time.Millisecond, GlobalLocks: true})
 	take := "UPDATE stock SET n = n - 1"
@@ -100,7 +100,8 @@ func TestAConflictWithTheTransactionItself(t *testing.T) {
 	assert.NotErrorIs(t, err, tm.ErrLockConflict)
 }
 
-// A statement that waits for a row keeps its connection. If these are all that the pool has, the transaction that has the row cannot go on.
+// A statement keeps its connection while it waits for a row. If waiting statements use all connections of the pool, the
+// transaction that holds the row cannot continue. The error then mentions SetMaxOpenConns.
 func TestAllConnectionsWaitForARow(t *testing.T) {
 	c, db := hats(t, datasource.Config{LockWait: 50 * time.Millisecond})
 	take := func(ctx context.Context) error {
@@ -119,7 +120,8 @@ func TestAllConnectionsWaitForARow(t *testing.T) {
 	}
 }
 
-// A cancel has another service give back what a try took there, from a row that an earlier branch of the transaction has locked.
+// The cancel function of a TCC action calls another service to return the stock that the try function took there. That
+// call changes a row that an earlier branch of the same transaction has locked.
 func TestACancelThroughAnotherService(t *testing.T) {
 	c, db := hats(t, datasource.Config{GlobalLocks: true, LockWait: time.Millisecond})
 	stock := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -343,6 +343,7 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	if cfg.Strict > StrictRefuse {
 		return nil, fmt.Errorf("datasource: Config.Strict is %d: set StrictOff, StrictLog or StrictRefuse", cfg.Strict)
 	}
+
 	localTables, err := parseLocalTables(dialect, cfg.LocalTables)
 	if err != nil {
 		return nil, err

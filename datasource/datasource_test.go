@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// coordinator takes everything and remembers it.
+// coordinator is a fake coordinator that accepts all resources and branches, and records them.
 type coordinator struct {
 	mu        sync.Mutex
 	resources []rm.Resource
@@ -51,7 +51,8 @@ func (c *coordinator) CheckLocks(context.Context, string, protocol.BranchType, s
 
 const someXID = "127.0.0.1:8091:1"
 
-// use changes and restores a row of a freshly opened database.
+// changeAndRollBack inserts a row into a freshly opened database in a global transaction, and checks that the rollback
+// removes it.
 func use(t *testing.T, db *sql.DB, c *coordinator) {
 	t.Helper()
 	_, err := db.ExecContext(t.Context(), "CREATE TABLE t (id INTEGER PRIMARY KEY, v INTEGER)")
@@ -102,7 +103,7 @@ func TestRegister(t *testing.T) {
 	var c coordinator
 	dsn := filepath.Join(t.TempDir(), "a.db")
 	prepared(t, "sqlite", dsn)
-	name := "qiao-sqlite-" + rand.Text() // database/sql keeps names for the life of the process
+	name := "qiao-sqlite-" + rand.Text() // database/sql never unregisters a driver, so the name must be unique
 	datasource.Register(&c, name, &sqlite.Driver{}, datasource.Config{Dialect: datasource.SQLite})
 	db, err := sql.Open(name, dsn)
 	require.NoError(t, err)
@@ -110,7 +111,7 @@ func TestRegister(t *testing.T) {
 	require.NoError(t, db.Close())
 }
 
-// Beside services of seata-go, the database and its rows have the names that those give them.
+// With SeataGo, the resource ID and the lock keys have the same form as in seata-go's services.
 func TestLocksAreSharedWithSeataGo(t *testing.T) {
 	var c coordinator
 	dsn := "file:" + filepath.Join(t.TempDir(), "a.db")
@@ -129,8 +130,7 @@ func TestLocksAreSharedWithSeataGo(t *testing.T) {
 	require.ErrorContains(t, err, "DSN")
 }
 
-// The name that Go gives a MySQL database is the one that Java gives it, and it
-// holds no credentials.
+// The resource ID of a MySQL database is the same as in Java, and contains no credentials.
 func TestMySQLResourceIDIsJavas(t *testing.T) {
 	for dsn, want := range map[string]string{
 		"app:pass@tcp(db.example.com:3307)/orders?parseTime=true": "jdbc:mysql://db.example.com:3307/orders",
@@ -154,7 +154,7 @@ func TestMySQLResourceIDIsJavas(t *testing.T) {
 	}
 }
 
-// So is that of a PostgreSQL database, with the schema that Java's URL names.
+// The resource ID of a PostgreSQL database is the same as in Java, including the schema that Java's URL names.
 func TestPostgreSQLResourceIDIsJavas(t *testing.T) {
 	for _, name := range []string{"PGHOST", "PGPORT", "PGDATABASE", "PGUSER"} {
 		t.Setenv(name, "")
@@ -199,7 +199,7 @@ func TestOpenSaysWhatIsMissing(t *testing.T) {
 	assert.Empty(t, c.resources)
 }
 
-// The mode says which wrapper a database gets.
+// Config.Mode selects whether the database is wrapped for AT or for XA.
 func TestModes(t *testing.T) {
 	dsn := testenv.PostgreSQL(t)
 	c := &coordinator{}

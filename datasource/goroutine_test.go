@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// The transaction's function debits and returns, while a goroutine has yet to end the local transaction of the credit.
+// The transaction's function debits an account and returns, while a goroutine has not yet ended the local transaction
+// that credits the other account. Run must wait for that local transaction.
 func TestRunAwaitsTheCreditOfAGoroutine(t *testing.T) {
 	onShops(t, func(s *shop) {
 		transfer := func(end func(*sql.Tx) error) error {

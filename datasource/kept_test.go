@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// once runs a statement in a local transaction, and returns the note's body after it.
+// execAndReadBody runs a statement in a local transaction, and returns the note's body after the statement.
 func (n *notes) once(statement string, args ...any) (body string) {
 	n.local(func(tx *sql.Tx) {
 		_, err := tx.Exec(statement, args...)
@@ -86,7 +86,8 @@ func TestAnArgumentDoesNotAffectLaterExecutions(t *testing.T) {
 	})
 }
 
-// In arithmetic, MySQL keeps the type that it has found in a text.
+// In arithmetic, MySQL remembers the type that it has inferred from a string argument. That type must not affect later
+// executions of the statement.
 func TestAnOperandDoesNotAffectLaterExecutions(t *testing.T) {
 	operands := []any{
 		"5", "0", "007", "-7", "-0", "1.5", "3.0", "-12345678.123456", "1e3", "123456789012.5", "18446744073709551616", []byte("2.50"),
@@ -94,7 +95,7 @@ func TestAnOperandDoesNotAffectLaterExecutions(t *testing.T) {
 	}
 	onNotes(t, "", func(t *testing.T, n *notes) {
 		for _, value := range []string{"id - ?", "( ? ) * id", "? MOD 7", "DATE '2026-01-05' - ?", "/* ? */ id + ?"} {
-			// The two statements take different ways, each with a cache of its own.
+			// The SELECT and the UPDATE take different code paths, and each path has its own statement cache.
 			outcome := func(tx *sql.Tx, operand any) string {
 				var selected string
 				require.NoError(t, tx.QueryRow("SELECT "+value+" FROM note WHERE id = 1", operand).Scan(&selected))

@@ -25,8 +25,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// BenchmarkLargeStatements shows how long one statement over many rows takes, and its
-// rollback, with the process's memory at its highest. Each run begins anew:
+// BenchmarkLargeStatements measures the duration of one statement that changes many rows, the duration of its rollback,
+// and the process's peak memory. Each run starts from scratch:
 //
 //	go test ./datasource -run '^$' -bench 'LargeStatements/MariaDB/50000/UPDATE' -benchtime 1x
 func BenchmarkLargeStatements(b *testing.B) {

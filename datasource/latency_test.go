@@ -20,8 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// BenchmarkLatency compares a global transaction of one UPDATE with a local one, BEGIN,
-// UPDATE and COMMIT on the bare driver, when database and coordinator are 0.5 ms away:
+// BenchmarkLatency compares a global transaction of one UPDATE with a local transaction (BEGIN, UPDATE and COMMIT) on
+// the bare driver. The round trip to the database and to the coordinator takes 0.5 ms:
 //
 //	go test ./datasource -run '^$' -bench Latency -benchtime 1000x
 func BenchmarkLatency(b *testing.B) {
@@ -74,7 +74,7 @@ func compareLatency(b *testing.B, driver, dsn string, dialect schema.Dialect, up
 		})
 	}
 	var locally, globally time.Duration
-	for b.Loop() { // in turns, so that both meet the same load
+	for b.Loop() { // alternate, so that both kinds of transaction run under the same load
 		begun := time.Now()
 		require.NoError(b, local())
 		middle := time.Now()
@@ -86,10 +86,11 @@ func compareLatency(b *testing.B, driver, dsn string, dialect schema.Dialect, up
 	b.ReportMetric(float64(globally)/float64(locally), "times")
 }
 
-// oneWay is how long a message takes to its destination.
+// oneWayDelay is how long a message takes to reach its destination.
 const oneWay = 250 * time.Microsecond
 
-// distant is an address that forwards to another, which is as far away as that.
+// startDelayProxy returns the address of a proxy that forwards to target, and delays the data in each direction by
+// oneWayDelay.
 func distant(b *testing.B, target string) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(b, err)
@@ -103,7 +104,7 @@ func distant(b *testing.B, target string) string {
 		buf := make([]byte, 64<<10)
 		for {
 			n, err := from.Read(buf)
-			time.Sleep(oneWay) // the distance itself
+			time.Sleep(oneWay) // simulates the network latency
 			if _, failed := to.Write(buf[:n]); err != nil || failed != nil {
 				return
 			}

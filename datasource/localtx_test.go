@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// database/sql rolls a local transaction back in the background when its context ends, so that overlaps the commit.
+// database/sql rolls a local transaction back in the background when its context ends, so that rollback overlaps with
+// the global commit.
 func TestAnOptionalPartWhoseContextEnds(t *testing.T) {
 	for mode, cfg := range map[string]datasource.Config{"AT": {}, "XA": {Mode: datasource.XA}, "AlsoXA": {AlsoXA: true}} {
 		t.Run(mode, func(t *testing.T) {

@@ -18,8 +18,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// namesake is a service whose database has the same resource id as those of all others. It has its own coordinator, and
-// shows its resource and its last branch, so that a test decides who gets a rollback.
+// namesake is a test service whose database has the same resource id as the databases of all other namesakes. It has
+// its own coordinator, and exposes its resource and its last branch, so that a test can choose which service receives a
+// rollback.
 type namesake struct {
 	rm.Coordinator
 	client   *client.Client
@@ -52,7 +53,7 @@ func openNamesake(t *testing.T, application, driver, dsn string) *namesake {
 	return n
 }
 
-// insert leaves an undecided branch.
+// insert inserts a row in a global transaction that stays undecided, and returns the branch.
 func (n *namesake) insert(t *testing.T) rm.Branch {
 	t.Helper()
 	_, err := n.db.Exec("CREATE TABLE sale (id INT PRIMARY KEY)")
@@ -86,13 +87,13 @@ func TestAMissingRecordInAnotherDatabaseProvesNothing(t *testing.T) {
 			own, other := database(t), database(t)
 			b := openNamesake(t, "stock", driver, own).insert(t)
 			openNamesake(t, "billing", driver, other).declines(t, b)
-			if driver != "mysql" { // where an unrelated server looks like a promoted replica
+			if driver != "mysql" { // on MySQL, an unrelated server looks like a promoted replica
 				openNamesake(t, "stock", driver, other).declines(t, b)
 			}
 			neighbour := openNamesake(t, "billing", driver, own)
 			neighbour.finishes(t, b)
 			require.ErrorIs(t, neighbour.db.QueryRow("SELECT id FROM sale").Scan(new(int)), sql.ErrNoRows)
-			neighbour.finishes(t, b) // now without a record
+			neighbour.finishes(t, b) // this time the undo record is already gone
 		})
 	}
 }
@@ -108,6 +109,6 @@ func TestARollbackFollowsItsApplicationToAPromotedReplica(t *testing.T) {
 	require.NoError(t, err)
 	lost := before.insert(t)
 
-	openNamesake(t, "billing", "pgx", replica).declines(t, lost) // it may as well be on a copy
+	openNamesake(t, "billing", "pgx", replica).declines(t, lost) // another application may be connected to a mere copy of the database
 	openNamesake(t, "stock", "pgx", replica).finishes(t, lost)
 }

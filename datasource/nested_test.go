@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 )
 
-// A connection has one local transaction at a time. MySQL would commit the first one when another begins, and PostgreSQL would make
-// one of both: the global transaction could not take the first one back.
+// A connection can have only one local transaction at a time. If a second transaction began, MySQL would commit the
+// first, and PostgreSQL would merge the two. The global transaction could then not roll the first transaction back.
 func TestALocalTransactionDoesNotBeginWithinAnother(t *testing.T) {
 	onShops(t, func(s *shop) {
 		outside := func(context.Context) context.Context { return s.Context() }

@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// AT works also where PgBouncer gives each local transaction another session; XA needs one for each connection.
+// AT works even if PgBouncer gives each local transaction a different server session. XA needs one session for each
+// connection.
 func TestBehindPgBouncer(t *testing.T) {
 	t.Parallel()
 	server := testenv.PostgreSQL(t)
@@ -47,7 +48,8 @@ func TestBehindPgBouncer(t *testing.T) {
 	}
 }
 
-// changesRows rolls back and commits, alone and with others at the same time.
+// changesRows checks that changes are rolled back and committed, both in a single global transaction and in concurrent
+// transactions.
 func changesRows(s *shop, direct *sql.DB, xa bool) {
 	within := func(ctx context.Context) context.Context {
 		if xa {
@@ -85,7 +87,8 @@ func changesRows(s *shop, direct *sql.DB, xa bool) {
 	require.Eventually(s, func() bool { return rows() == "1:11 3:31 4:40 5:50 6:60 7:71 11:2 12:2 13:2 14:2 15:2 16:2 17:2 18:2" }, patience, 5e6)
 }
 
-// The transaction has the pooler's only session, so a side connection would wait for it.
+// The local transaction occupies the pooler's only server session, so a side connection would have to wait for that
+// transaction.
 func TestTheOnlySessionOfPgBouncer(t *testing.T) {
 	server := testenv.PostgreSQL(t)
 	admin := withStock(t, "pgx", server,
@@ -119,7 +122,7 @@ func TestATriggerThatIsYoungerThanTheSnapshotOfTheOnlySession(t *testing.T) {
 	server := testenv.PostgreSQL(t)
 	admin := withStock(t, "pgx", server, "CREATE TABLE trail (n INT)",
 		"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO trail VALUES (1); RETURN NULL; END'",
-		"CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock)") // with its triggers, the next leaves the row in pg_class alone
+		"CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock)") // gives stock its first triggers, so that a later trigger does not change stock's row in pg_class
 	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
 	ctx, end := s.begin()
 	require.NoError(t, s.autocommit(takeHot)(ctx))

@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// firstOfTheirTransactions are changes for which AT has to read something first.
+// firstOfTheirTransactions are writes before which AT must itself read from the database. Tests run each as the first
+// statement of a local transaction.
 var firstOfTheirTransactions = []string{
 	"INSERT INTO item VALUES (3, 0) ON CONFLICT (id) DO UPDATE SET n = item.n + 1",
 	"INSERT INTO item VALUES ((SELECT MAX(id) FROM item), 0) ON CONFLICT (id) DO UPDATE SET n = item.n + 1",
@@ -23,8 +24,8 @@ var firstOfTheirTransactions = []string{
 	"INSERT INTO item VALUES (5, 50)",
 }
 
-// TestBehindAProxyThatSplitsReads: what AT and XA read for themselves comes from the primary,
-// though the proxy sends reads to a replica that is far behind.
+// The internal reads of AT and XA must go to the primary, even if a proxy sends reads to a replica that lags far
+// behind.
 func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	_, primary := testenv.OwnPostgreSQL(t)
 	prepared(t, "pgx", primary)
@@ -52,7 +53,7 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 		return &shop{T: t, tm: c.TM(), driver: "pgx", db: db}
 	}
 
-	const balanced = "disable_load_balance_on_write = 'off'" // reads that follow a write, too
+	const balanced = "disable_load_balance_on_write = 'off'" // also send reads that follow a write to the replica
 	s := through(balanced)
 	const before, after = "1:10 2:20 3:30 4:40 6:60 7:70 parts 2", "1:11 3:31 4:40 5:50 6:60 7:71 parts 0"
 	for _, mode := range []string{"AT", "XA"} {
@@ -89,7 +90,7 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	t.Run("preset 2 refuses a query that goes to the replica", func(t *testing.T) { testPreset2BehindPgpool(t, primary, replica) })
 
 	t.Run("a proxy that takes every function for harmless", func(t *testing.T) {
-		run("INSERT INTO item VALUES (2, 20)", "INSERT INTO part VALUES (1, 2)") // the replica does not know the part
+		run("INSERT INTO item VALUES (2, 20)", "INSERT INTO part VALUES (1, 2)") // the replica does not have this row of part
 		refusedOnAReplica(through(balanced, "read_only_function_list = '.*'"))
 	})
 }

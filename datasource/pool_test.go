@@ -64,7 +64,7 @@ func onPools(t *testing.T, cfg datasource.Config, open poolOpener, test func(*sh
 	testenv.Together(t, parts)
 }
 
-// autocommit and explicit return work that runs statements.
+// autocommit returns a function that runs a statement outside of an explicit local transaction.
 func (s *shop) autocommit(statement string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		_, err := s.db.ExecContext(ctx, statement)
@@ -92,7 +92,8 @@ func (s *shop) explicit(opts *sql.TxOptions, statements ...any) func(context.Con
 	}
 }
 
-// orders starts a global transaction for each work, and waits until the pool has handed out inUse connections.
+// startOrders runs each function in its own global transaction in the background, and waits until at least inUse
+// connections of the pool are in use. The returned function waits for the transactions to end.
 func (s *shop) orders(inUse int, works ...func(context.Context) error) (wait func() error) {
 	var running sync.WaitGroup
 	errs := make([]error, len(works))
@@ -161,7 +162,7 @@ func TestMaxConnsNamesItselfInADeadlock(t *testing.T) {
 		s.exec(holder, takeHot)
 		conn, err := s.db.Conn(s.Context())
 		require.NoError(s, err)
-		_, err = conn.ExecContext(s.Context(), takeCold) // from now on it must keep its session
+		_, err = conn.ExecContext(s.Context(), takeCold) // from now on, conn must keep its database session
 		require.NoError(s, err)
 		wait := s.orders(1, func(ctx context.Context) error {
 			_, err := conn.ExecContext(ctx, takeHot)
@@ -188,20 +189,21 @@ func TestFullPool(t *testing.T) {
 		holder, end := s.begin()
 		s.exec(holder, takeHot)
 		wait := s.orders(2, s.autocommit("UPDATE stock SET n = n - 2 WHERE id = 1"), s.explicit(nil, takeHot))
-		s.exec(holder, takeCold) // closes the cycle
+		s.exec(holder, takeCold) // completes the deadlock
 		end(true)
 		require.ErrorIs(s, wait(), tm.ErrLockConflict)
 		require.ErrorContains(s, wait(), "that SetMaxOpenConns allows")
 		require.Contains(s, []int{97, 98}, s.number(hotStock), "one victim is enough")
 
-		// No cycle: the holder is slow, and the transaction that queues holds another row.
+		// This is no deadlock: the holder is only slow, and the transaction that waits for a connection holds a
+		// different row.
 		holder, end = s.begin()
 		bystander, endBystander := s.begin()
 		s.exec(holder, takeHot)
 		s.exec(bystander, takeCold)
 		wait = s.orders(2, s.autocommit(takeHot), s.explicit(nil, takeHot), s.autocommit(takeHot))
 		waitBystander := s.orders(2, func(context.Context) error { return s.autocommit("INSERT INTO stock VALUES (3, 0)")(bystander) })
-		time.Sleep(400 * time.Millisecond) // for a false alarm
+		time.Sleep(400 * time.Millisecond) // leave time for a wrong report of a deadlock
 		end(true)
 		assert.NoError(s, errors.Join(wait(), waitBystander()))
 		endBystander(true)
@@ -212,7 +214,8 @@ func TestFullPool(t *testing.T) {
 	}
 }
 
-// A derived context hides that the holder is queued, so it takes a time-out to learn of the deadlock.
+// With a derived context, the data source cannot see that the row's holder is waiting for a connection. The deadlock is
+// then detected only after a timeout.
 func TestFullPoolWithADerivedContext(t *testing.T) {
 	onPools(t, datasource.Config{LockWait: 700 * time.Millisecond}, byOpen, func(s *shop) {
 		s.db.SetMaxOpenConns(1)
@@ -238,10 +241,10 @@ func TestFullPoolWithADerivedContext(t *testing.T) {
 	})
 }
 
-// outages has, for each pool of byWrap, the number of times that all its connections have died.
+// outages maps each pool that byWrap has opened to the number of times that all its connections have died.
 var outages sync.Map
 
-// mortal is a network connection whose death shows only at the next write.
+// mortalConn is a network connection that dies in a simulated outage. The failure shows only at the next write.
 type mortal struct {
 	net.Conn
 	born   int32
@@ -293,7 +296,7 @@ func TestATransactionReplacesADeadConnection(t *testing.T) {
 				outage.(*atomic.Int32).Add(1)
 				require.NoError(s, s.explicit(nil, first, takeHot)(ctx), first)
 			}
-			// The new session does not have the settings of the dead one.
+			// The new session must not have the settings of the dead session.
 			s.exec(s.Context(), map[string]string{"mysql": "USE information_schema", "pgx": "SET search_path = pg_catalog"}[s.driver])
 			s.exec(ctx, "SELECT 1")
 			outage.(*atomic.Int32).Add(1)
@@ -305,7 +308,7 @@ func TestATransactionReplacesADeadConnection(t *testing.T) {
 	}
 }
 
-// Many callers share few connections, whose lifetimes end all the time.
+// Many callers share few connections, and the lifetimes of those connections keep expiring.
 func TestMaxConnsUnderLoad(t *testing.T) {
 	onPools(t, datasource.Config{MaxConns: 2}, byOpen, func(s *shop) {
 		stmt, err := s.db.Prepare(takeHot)

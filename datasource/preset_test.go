@@ -94,7 +94,8 @@ func TestAStrictHandlerServesAllCallers(t *testing.T) {
 	}
 }
 
-// serve starts a service. The returned function calls it, and returns the status that handle has chosen.
+// serve starts an HTTP service. The returned function calls the service, and returns the status code that handle has
+// chosen.
 func serve(t *testing.T, handle func(context.Context) int) func(context.Context) int {
 	server := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(handle(r.Context()))

@@ -60,8 +60,8 @@ func (c failingProbeConn) ExecContext(ctx context.Context, query string, args []
 	return c.Conn.(driver.ExecerContext).ExecContext(ctx, query, args)
 }
 
-// A server that refuses a probe lacks the feature. A probe that is interrupted proves nothing, and the data source must
-// not open without the protection that depends on the answer.
+// If a server rejects a probe, it lacks the feature. An interrupted probe proves nothing, so opening must fail.
+// Otherwise the data source would lack the protection that depends on the probe's result.
 func TestInterruptedProbesFailOpening(t *testing.T) {
 	dsn := testenv.MySQL(t)
 	prepared(t, "mysql", dsn)

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// withPreset2 is a coordinator whose client has that preset.
+// withPreset2 is a fake coordinator whose client has preset 2.
 type withPreset2 struct{ *coordinator }
 
 func (withPreset2) Safeguards() preset.Safeguard {

@@ -35,7 +35,7 @@ func onOwnServers(t *testing.T, test func(*testing.T, *notes)) {
 	}
 }
 
-// awaitPrepared repeats work until the whole server has at most so many prepared statements.
+// awaitPrepared repeats work until the number of prepared statements on the whole server is at most limit.
 func (n *notes) awaitPrepared(most int, work func()) {
 	for deadline := time.Now().Add(time.Minute); n.preparedOnServer() > most; work() {
 		require.True(n.t, time.Now().Before(deadline), "%d statements stay prepared", n.preparedOnServer())
@@ -47,7 +47,8 @@ func (n *notes) preparedOnServer() (count int) {
 	return count
 }
 
-// occupy prepares statements for another program until the test ends, so that only free ones are left. It returns their number.
+// occupy acts as another program that prepares statements until the server has room for only free more. They stay
+// prepared until the test ends. It returns the number of statements that it has prepared.
 func (n *notes) occupy(free int) int {
 	var limit int
 	require.NoError(n.t, n.plain.QueryRow("SELECT @@max_prepared_stmt_count").Scan(&limit))
@@ -66,7 +67,8 @@ func (n *notes) prepareMany(count int) error {
 	return err
 }
 
-// runDistinct runs pairs of statements that differ from all others. AT keeps the two of a pair in different caches.
+// runDistinct runs count pairs of statements, each with a unique text. AT keeps the two statements of a pair in
+// different caches.
 func (n *notes) runDistinct(tx *sql.Tx, first, count int) {
 	for i := first; i < first+count; i++ {
 		for _, where := range []string{"id = 1", "id < 2"} {
@@ -79,7 +81,7 @@ func (n *notes) runDistinct(tx *sql.Tx, first, count int) {
 func TestFewFreeStatementsAreLeftToOthers(t *testing.T) {
 	onOwnServers(t, func(t *testing.T, n *notes) {
 		n.occupy(40)
-		late := openNotes(t, n.mode, n.dsn, "") // n still trusts its earlier count, for a second
+		late := openNotes(t, n.mode, n.dsn, "") // n would rely on its earlier count of prepared statements for another second
 		late.local(func(tx *sql.Tx) { late.runDistinct(tx, 0, 32) })
 		assert.NoError(t, n.prepareMany(38))
 	})
@@ -98,7 +100,7 @@ func TestKeptStatementsMakeRoomForANewOne(t *testing.T) {
 	onOwnServers(t, func(t *testing.T, n *notes) {
 		n.local(func(tx *sql.Tx) {
 			n.runDistinct(tx, 0, 3)
-			// Unlike occupy, this is too quick for the data source to notice beforehand.
+			// Unlike occupy, lowering the limit takes effect too quickly for the data source to notice it in advance.
 			_, err := n.plain.Exec(fmt.Sprint("SET GLOBAL max_prepared_stmt_count = ", n.preparedOnServer()))
 			require.NoError(t, err)
 			defer n.plain.Exec("SET GLOBAL max_prepared_stmt_count = DEFAULT")
@@ -107,11 +109,12 @@ func TestKeptStatementsMakeRoomForANewOne(t *testing.T) {
 	})
 }
 
-// A count of the server's statements is a query too, so it must not come between these two.
+// The data source counts the server's prepared statements with a query. That query must not run between
+// SQL_CALC_FOUND_ROWS and found_rows(), whose result it would change.
 func TestACountDoesNotChangeFoundRows(t *testing.T) {
 	n := openNotes(t, datasource.AT, testenv.MariaDB(t), "")
 	n.local(func(tx *sql.Tx) {
-		for i := range 30 { // new texts use up the credit, which makes a count due
+		for i := range 30 { // new statement texts use up the allowance, so that the data source has to count again
 			var found int
 			page := fmt.Sprintf("SELECT SQL_CALC_FOUND_ROWS n AS n%d FROM (SELECT 1 n UNION SELECT 2 UNION SELECT 3) t WHERE n > ? LIMIT 1", i)
 			require.NoError(t, tx.QueryRow(page, 0).Scan(new(int)))

@@ -30,13 +30,13 @@ type registeredDriver struct {
 	driver      driver.Driver
 	coordinator rm.Coordinator
 	cfg         Config
-	sources     sync.Map // sources maps each DSN to its *source.
+	sources     sync.Map // sources maps each DSN to its *sharedSource.
 }
 
 // source holds the reference-counted connector that all pools with one DSN share.
 type source struct {
 	mu        sync.Mutex
-	connector driver.Connector // nil while users is 0
+	connector driver.Connector // nil while refCount is 0
 	users     int
 	// pin lets only the first call of registeredDriver.Open keep its reference.
 	pin sync.Once
@@ -111,7 +111,7 @@ func (d *registeredDriver) Open(dsn string) (driver.Conn, error) {
 	return c.Connect(context.Background())
 }
 
-// sharedConnector is one reference to a source. Close releases the reference.
+// sharedConnector is one reference to a sharedSource. Close releases the reference.
 type sharedConnector struct {
 	driver.Connector
 	driver  driver.Driver

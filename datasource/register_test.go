@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// testClient is a client that closes at the end of the test.
+// testClient is a fake client that closes at the end of the test.
 type testClient struct {
 	coordinator
 	t *testing.T
@@ -56,7 +56,7 @@ func TestADriverWithoutConnectorsTakesPart(t *testing.T) {
 	db, err := sql.Open(name+"-wrapped", dsn)
 	require.NoError(t, err)
 	defer db.Close()
-	db.SetMaxIdleConns(0) // so the rollback comes while there is no connection
+	db.SetMaxIdleConns(0) // so that the rollback arrives while the pool has no connection
 	use(t, db, &c.coordinator)
 	require.Len(t, c.resources, 1)
 }

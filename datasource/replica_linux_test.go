@@ -29,7 +29,7 @@ import (
 
 const readPrice = "SELECT n FROM price WHERE id = 1"
 
-// createPrices creates the table of readPrice, and returns a plain connection pool.
+// createPrices creates the table that readPrice reads, and returns a shop with a plain connection pool.
 func createPrices(t *testing.T, driver, dsn string) *shop {
 	prepared(t, driver, dsn)
 	db, err := sql.Open(driver, dsn)
@@ -56,7 +56,7 @@ func (s *shop) readPrice(ctx context.Context) error {
 	return s.db.QueryRowContext(ctx, readPrice).Scan(new(int))
 }
 
-// testQueriesOnReplica checks each preset on a server that is a replica already.
+// testQueriesOnReplica checks the behaviour of each preset on a server that is already a replica.
 func testQueriesOnReplica(t *testing.T, driver, dsn string) {
 	t.Run("preset 2 refuses", func(t *testing.T) {
 		s := openWithPreset(t, 2, datasource.Config{Driver: driver, DSN: dsn})
@@ -97,7 +97,7 @@ func testQueriesOnReplica(t *testing.T, driver, dsn string) {
 			})
 			s.db.SetMaxIdleConns(0) // a new connection must not warn again
 			if c.isolation == datasource.LockReads && driver == "pgx" {
-				// A standby rejects the locking clause, so the query fails without a check of ours.
+				// A standby rejects the locking clause, so the query fails before Qiao checks for a replica.
 				require.ErrorContains(t, s.inGlobal(s.readPrice), "read-only transaction")
 				require.NotContains(t, log.String(), "read-only replica")
 				return

@@ -17,7 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// withStock returns a bare pool on a new database with the stock of onPools.
+// withStock returns a shop with a plain connection pool. It creates the same table stock as onPools, and then runs the
+// statements in ddl.
 func withStock(t *testing.T, driver, dsn string, ddl ...string) *shop {
 	prepared(t, driver, dsn)
 	db, err := sql.Open(driver, dsn)
@@ -32,7 +33,7 @@ func withStock(t *testing.T, driver, dsn string, ddl ...string) *shop {
 	return s
 }
 
-// service opens a data source of the same driver.
+// service returns a shop whose database is opened as a data source with cfg, using the same driver as s.
 func (s *shop) service(cfg datasource.Config) *shop {
 	c, err := client.Open(s.Context(), client.Config{Addresses: []string{servertest.Start(s.T)}, ApplicationID: "shop"})
 	require.NoError(s, err)
@@ -43,7 +44,8 @@ func (s *shop) service(cfg datasource.Config) *shop {
 	return &shop{T: s.T, tm: c.TM(), driver: s.driver, db: db}
 }
 
-// withConnectionLimit runs a test as a user of MySQL with few privileges. Phase two takes one of the connections.
+// withConnectionLimit runs a test as a MySQL user who has few privileges and may open at most limit connections. Phase
+// two takes one of these connections.
 func withConnectionLimit(t *testing.T, limit int, ddl []string, test func(s, admin *shop)) {
 	for _, server := range testenv.MySQLServers() {
 		t.Run(server.Name, func(t *testing.T) {
@@ -79,7 +81,7 @@ func TestHiddenFunctionsNeedNoSecondConnection(t *testing.T) {
 		"CREATE FUNCTION spend() RETURNS INT BEGIN INSERT INTO calls VALUES (1); RETURN 7; END",
 	}, func(s, admin *shop) {
 		ctx, end := s.begin()
-		// The first write reads the table's schema, with EXPLAINs that the server counts as writes.
+		// The first write makes AT read the table's schema, using EXPLAIN statements that the server counts as writes.
 		assert.NoError(s, s.autocommit("UPDATE stock SET n = tally()")(ctx))
 		for function, want := range map[string]error{"tally()": nil, "spend()": datasource.ErrUnsupported} {
 			assert.ErrorIs(s, s.db.QueryRowContext(ctx, "SELECT "+function).Scan(new(int)), want)

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// splitter connects as a proxy does that sends every SELECT without a lock to a replica.
+// splitter is a connector that imitates a proxy which sends every non-locking SELECT to a replica.
 type splitter struct{ primary, replica driver.Connector }
 
 func (s splitter) Driver() driver.Driver { return s.primary.Driver() }
@@ -65,7 +65,8 @@ func (c splitConn) QueryContext(ctx context.Context, query string, args []driver
 
 func (c splitConn) Close() error { return errors.Join(c.mysqlConn.Close(), c.replica.Close()) }
 
-// TestWhatATReadsOnMySQLComesFromThePrimary: the replica has the tables, and other rows.
+// AT's internal reads must go to the primary. The replica in this test has the same tables but different rows, so a
+// read from it would be noticed.
 func TestWhatATReadsOnMySQLComesFromThePrimary(t *testing.T) {
 	parts := map[string]func(*testing.T){}
 	for _, server := range testenv.MySQLServers() {

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// Only its compensation undoes a fenced saga step. The step must not become an AT or XA branch, and strict mode must
-// accept its writes, with or without a global transaction.
+// A fenced saga step is undone only by its compensation. The step must not become an AT or XA branch, and strict mode
+// must accept its writes, with or without a global transaction.
 func TestFencedStepsOnADataSource(t *testing.T) {
 	for name, c := range map[string]struct {
 		cfg datasource.Config

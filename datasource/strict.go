@@ -63,7 +63,7 @@ type strictConnector struct {
 	localTables tableSet
 	refuses     bool
 	log         *slog.Logger
-	logged      sync.Map // logged is the set of call sites that have been warned about.
+	logged      sync.Map // warnedSites is the set of call sites that have been warned about.
 }
 
 func (s *strictConnector) Close() error { return s.Connector.(io.Closer).Close() }
@@ -82,7 +82,7 @@ func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 		return nil
 	}
 	tables, complete := sqlparse.WrittenTables(s.dialect, query)
-	complete = complete && len(tables) > 0
+	complete = complete && len(tables) > 0 // an empty list does not show which tables are written
 	unlisted := slices.DeleteFunc(tables, s.localTables.has)
 	if complete && len(unlisted) == 0 {
 		return nil
@@ -191,6 +191,7 @@ func (c *strictConn) PrepareContext(ctx context.Context, query string) (driver.S
 	return wrap.StmtAlike(&strictStmt{inner.(wrap.Stmt), c, query}, inner), nil
 }
 
+// strictStmt is a prepared statement of a strictConn. Each execution is checked, because each has its own context.
 type strictStmt struct {
 	wrap.Stmt
 	conn  *strictConn

@@ -34,7 +34,8 @@ func connect(t *testing.T, cfg client.Config) *client.Client {
 	return c
 }
 
-// openCounter leaves strict mode to the preset, unless cfg sets it.
+// openCounter opens the test database with cfg. If cfg does not set Strict, the client gets preset 1, which turns
+// strict mode on.
 func openCounter(t *testing.T, cfg datasource.Config) (*shop, *client.Client) {
 	var settings client.Config
 	if cfg.Strict == datasource.StrictOff {

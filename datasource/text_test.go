@@ -32,7 +32,7 @@ type notes struct {
 
 var modeNames = map[datasource.Mode]string{datasource.AT: "AT", datasource.XA: "XA"}
 
-// onNotes runs a test on each server in each mode. options are those of the data source's DSN.
+// onNotes runs a test on each MySQL server in each mode. options holds the parameters for the data source's DSN.
 func onNotes(t *testing.T, options string, test func(*testing.T, *notes)) {
 	for _, server := range testenv.MySQLServers() {
 		for mode, name := range modeNames {
@@ -49,7 +49,7 @@ func openNotes(t *testing.T, mode datasource.Mode, dsn, options string) *notes {
 	for _, statement := range []string{
 		"CREATE TABLE IF NOT EXISTS note (id INT PRIMARY KEY, body LONGBLOB, title VARCHAR(50) UNIQUE)",
 		"REPLACE INTO note (id, body) VALUES (1, 'first')",
-		"CREATE TABLE IF NOT EXISTS intruder (id INT) ENGINE = MyISAM", // no rollback hides its rows
+		"CREATE TABLE IF NOT EXISTS intruder (id INT) ENGINE = MyISAM", // MyISAM has no rollback, which would hide an injected row
 	} {
 		_, err := plain.Exec(statement)
 		require.NoError(t, err)
@@ -78,7 +78,8 @@ func (n *notes) global(work func(context.Context)) {
 	work(xid.NewContext(n.t.Context(), x))
 }
 
-// local runs work in a local transaction of a global one, and rolls it back.
+// local runs work in a local transaction that belongs to a global transaction, and then rolls the local transaction
+// back.
 func (n *notes) local(work func(*sql.Tx)) {
 	tx, err := n.db.BeginTx(xid.NewContext(n.t.Context(), "127.0.0.1:8091:"+rand.Text()), nil)
 	require.NoError(n.t, err)
@@ -105,7 +106,7 @@ func valueOf(t *testing.T, db runner, query string, args ...any) string {
 	return v.String
 }
 
-// counted returns a counter of the session.
+// sessionStatus returns the value of a session status counter.
 func counted(t *testing.T, db runner, name string) (n int) {
 	require.NoError(t, db.QueryRow("SHOW SESSION STATUS LIKE '"+name+"'").Scan(&name, &n))
 	return n
@@ -113,7 +114,8 @@ func counted(t *testing.T, db runner, name string) (n int) {
 
 const intrusion = "; INSERT INTO intruder VALUES (1); -- "
 
-// requireNoIntruder runs a statement in every way, inside and outside of a global transaction. It may fail.
+// requireNoIntruder checks that a statement inserts nothing into the table intruder. It runs the statement through
+// Exec, Query and Prepare, inside and outside of a global transaction. The statement itself may fail.
 func (n *notes) requireNoIntruder(query string, args ...any) {
 	for way, run := range map[string]func(runner){
 		"Exec":  func(db runner) { _, _ = db.Exec(query, args...) },
@@ -131,12 +133,13 @@ func (n *notes) requireNoIntruder(query string, args ...any) {
 	}
 }
 
-// doubleByte has for each character set a character that ends in a backslash, and one that ends in a backtick.
+// doubleByte holds two characters for each double-byte character set. The last byte of the first is a backslash, and
+// the last byte of the second is a backtick.
 var doubleByte = map[string]struct{ backslash, backtick string }{
 	"gbk": {"\xd5\\", "\xd5`"}, "gb18030": {"\xd5\\", "\xd5`"}, "big5": {"\xb3\\", "\xb3`"}, "sjis": {"\x95\\", "\x95`"}, "cp932": {"\x95\\", "\x95`"},
 }
 
-// eachDoubleByte runs a test in each of those that the server has.
+// eachDoubleByte runs a test in each character set of doubleByte that the server supports.
 func (n *notes) eachDoubleByte(test func(backslash, backtick string)) {
 	for name, c := range doubleByte {
 		if valueOf(n.t, n.plain, "SELECT COUNT(*) FROM information_schema.character_sets WHERE character_set_name = ?", name) == "1" {
@@ -158,7 +161,7 @@ func TestAnArgumentNeverBecomesAStatement(t *testing.T) {
 					n.requireNoIntruder("SELECT ?", lead+"'"+intrusion)
 					n.requireNoIntruder("SELECT ?, ?", backslash, intrusion)
 					n.requireNoIntruder("SELECT ?, ';/*', ?", backslash, "*/ INSERT INTO intruder VALUES (1) -- ")
-					// The driver takes the wrong question mark for the placeholder.
+					// In these statements, the driver mistakes a quoted question mark for the placeholder.
 					n.requireNoIntruder("SELECT '"+backslash+"', '?'", intrusion)
 					n.requireNoIntruder("SELECT 1 AS `"+backtick+"?` -- `", "`"+intrusion)
 				})
@@ -177,7 +180,7 @@ func TestAnArgumentNeverBecomesAStatement(t *testing.T) {
 	})
 }
 
-// The driver learns of init_connect only from the answer to its first statement.
+// The driver learns about settings that init_connect has made only from the response to its first statement.
 func TestAnArgumentInASessionThatTheServerHasSetUp(t *testing.T) {
 	_, dsn := testenv.OwnMariaDB(t)
 	root := openNotes(t, datasource.AT, dsn, "")
@@ -196,7 +199,8 @@ func TestAnArgumentInASessionThatTheServerHasSetUp(t *testing.T) {
 	}
 }
 
-// Whatever quotes and comments stand around it, the server gets no second statement that the DSN does not allow.
+// No combination of quotes and comments may let a second statement reach the server if the DSN does not allow multiple
+// statements.
 func TestATextNeverHoldsASecondStatement(t *testing.T) {
 	openers := []string{
 		"'", `"`, "`", `'\'`, `"\"`, "'\xd5\\'", "'\\\xd5\\'", "'\x95\\'", "`\xd5``", "a\xd5`", "1\xd5`", "'\x81\x30\x81\\'", "'\xd5\xd5\\''",
@@ -227,7 +231,8 @@ func TestATextNeverHoldsASecondStatement(t *testing.T) {
 	}
 }
 
-// A server may have max_prepared_stmt_count=0, and a proxy may not prepare at all.
+// A statement with semicolons in its literals or comments must work without being prepared, because a server may have
+// max_prepared_stmt_count=0, and a proxy may not support prepared statements.
 func TestSemicolonsNeedNoPreparedStatement(t *testing.T) {
 	onNotes(t, "interpolateParams=true", func(t *testing.T, n *notes) {
 		check := func(db runner) {
@@ -291,7 +296,8 @@ func TestArgumentsDoNotStayInTheSession(t *testing.T) {
 	})
 }
 
-// Clearing the arguments must not come between a write and the question about it.
+// The statement that clears the bound arguments must not run between a write and the ROW_COUNT() query about that
+// write.
 func TestRowCountFollowsABoundWrite(t *testing.T) {
 	for _, server := range testenv.MySQLServers() {
 		t.Run(server.Name, func(t *testing.T) {

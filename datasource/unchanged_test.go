@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// triggers give the table audited one that writes elsewhere, and stamped one that writes the time.
+// triggers holds each driver's DDL for two triggers. The trigger on the table audited writes to another table, and the
+// trigger on the table stamped sets a timestamp.
 var triggers = map[string][]string{
 	"mysql": {
 		"CREATE TRIGGER audit BEFORE UPDATE ON audited FOR EACH ROW INSERT INTO trail VALUES (1)",
@@ -39,7 +40,8 @@ var triggers = map[string][]string{
 
 const lockCounter = "UPDATE counter SET n = n WHERE id = 1"
 
-// refusedWork is what a handler runs before it answers 409. Several statements are one local transaction.
+// refusedWork lists the statements that a handler runs before it responds with status 409. Several statements in one
+// entry form one local transaction.
 var refusedWork = []struct {
 	statements string
 	orphan     bool

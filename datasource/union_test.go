@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// The servers disagree on how the queries of a UNION take locks. On all of them, each query must read the latest rows,
+// The servers differ in how the queries of a UNION take locks. On every server, each query must read the latest rows,
 // as the UPDATE itself does, and not the transaction's snapshot.
 func TestUnionInASubquery(t *testing.T) {
 	lockKeys := map[string]string{

@@ -29,10 +29,10 @@ var (
 	valueFirst = flag.Int("value-first", 1, "the first of these seeds")
 )
 
-// TestValuesAreExact: what an application writes in a global transaction under AT or XA is,
-// after a commit, exactly what the plain driver writes, and after a rollback exactly what was
-// there before. Random statements with random values run on one table through the data source,
-// and on its twin through the plain driver.
+// TestValuesAreExact checks the values that an application writes in a global transaction under AT or XA. After a
+// commit, they must be exactly the values that the plain driver writes. After a rollback, they must be exactly the
+// previous values. Random statements with random values run on one table through the data source, and on a twin table
+// through the plain driver.
 func TestValuesAreExact(t *testing.T) {
 	parts := map[string]func(*testing.T){}
 	add := func(name, driver string, columns []column, create func(*testing.T) string) {
@@ -47,7 +47,8 @@ func TestValuesAreExact(t *testing.T) {
 			}
 		}
 	}
-	// The settings are the driver's affair: each is tried on one server, unless there is more time.
+	// These settings concern the driver and not the server, so each is tested on only one server, unless the run has
+	// more time.
 	turns := map[string]string{" interpolated": "MySQL", " parseTime": "MySQL", " parseTime, interpolated": "MariaDB", " latin1": "MariaDB"}
 	for _, server := range testenv.MySQLServers() {
 		for name, set := range map[string]func(*mysql.Config){
@@ -112,8 +113,8 @@ func testValues(t *testing.T, driver, dsn string, mode datasource.Mode, columns 
 	}
 }
 
-// drawing is held while a story is drawn: the generators, which all databases share, are not for
-// several goroutines.
+// drawing is locked while a scenario is generated. All databases share the generators, which are not safe for
+// concurrent use.
 var drawing sync.Mutex
 
 func exampleStory(columns []column, seed int) story {
@@ -130,17 +131,17 @@ type twins struct {
 	db, plain *sql.DB
 	c         *coordinator
 	story     story
-	// table is changed in global transactions, twin by the plain driver.
+	// table is changed in global transactions, and twin is changed through the plain driver.
 	table, twin string
 }
 
-// statement is a change; its text has %s for the table and ? for each argument.
+// statement is a write with its arguments. Its text has %s for the table and ? for each argument.
 type statement struct {
 	text string
 	args []any
 }
 
-// on is the statement for a table in the database's dialect.
+// on returns the statement's SQL for a table, in the database's dialect.
 func (s statement) on(d schema.Dialect, table string) string {
 	text := strings.Replace(s.text, "%s", table, 1)
 	if d == datasource.PostgreSQL {
@@ -151,12 +152,12 @@ func (s statement) on(d schema.Dialect, table string) string {
 	return text
 }
 
-// story is what happens to a table.
+// scenario describes a randomly generated table, and the statements that run on it.
 type story struct {
 	key     column
 	columns []column
 	before  []statement
-	// local are the statements of each local transaction of a global one.
+	// local holds the statements of each local transaction of the global transaction.
 	local [][]statement
 }
 
@@ -185,7 +186,8 @@ func drawStory(t *rapid.T, columns []column) story {
 	return s
 }
 
-// names tells whether a value can be a key under AT, which refuses what cannot be a lock key.
+// isUsableKey reports whether a value can be a primary key under AT, which refuses values that cannot be part of a lock
+// key.
 func names(key any) bool {
 	switch key := key.(type) {
 	case string:
@@ -198,7 +200,7 @@ func names(key any) bool {
 	return true
 }
 
-// some draws columns, most often all, and a value or NULL for each.
+// drawColumns picks random columns, most often all of them, and generates a value or NULL for each.
 func (s *story) some(t *rapid.T) (columns []string, args []any) {
 	all := rapid.Bool().Draw(t, "all")
 	for i, c := range s.columns {
@@ -222,7 +224,7 @@ func (w *twins) exec(text string) {
 	require.NoError(w, err, text)
 }
 
-// create makes both tables, and fills one.
+// create creates both tables, and inserts the scenario's initial rows into w.table.
 func (w *twins) create() {
 	w.Helper()
 	declared := []string{"k " + w.story.key.key + " NOT NULL PRIMARY KEY"}
@@ -244,14 +246,14 @@ func (w *twins) create() {
 	require.NotZero(w, filled, "the values do not suit the columns")
 }
 
-// play runs the story in a global transaction and ends it.
+// play runs the scenario in a global transaction, and then commits it or rolls it back.
 func (w *twins) play(commit bool) {
 	w.Helper()
 	w.exec("DELETE FROM " + w.twin)
 	w.exec("INSERT INTO " + w.twin + " SELECT * FROM " + w.table)
 	want := w.rows(w.table)
 	require.Equal(w, want, w.rows(w.twin))
-	x := fmt.Sprintf("127.0.0.1:8091:%d", rand.Int64()) // all tests share the server, and with it the names of XA's branches
+	x := fmt.Sprintf("127.0.0.1:8091:%d", rand.Int64()) // random, because all tests share the server, where the names of XA branches must be unique
 	ctx := xid.NewContext(w.Context(), x)
 	first := len(w.c.branches)
 	defer func() {
@@ -283,12 +285,13 @@ func (w *twins) play(commit bool) {
 	require.Zero(w, left, "undo records")
 }
 
-// local runs in one local transaction what the plain driver can do with the twin.
+// local runs the statements on the twin table through the plain driver. It then runs the statements that succeeded on
+// w.table, in one local transaction.
 func (w *twins) local(ctx context.Context, statements []statement) {
 	w.Helper()
 	statements = slices.DeleteFunc(slices.Clone(statements), func(s statement) bool {
 		_, err := w.plain.ExecContext(w.Context(), s.on(w.dialect, w.twin), s.args...)
-		return err != nil // such as a key that is there
+		return err != nil // for example, a duplicate key
 	})
 	tx, err := w.db.BeginTx(ctx, nil)
 	require.NoError(w, err)
@@ -301,7 +304,7 @@ func (w *twins) local(ctx context.Context, statements []statement) {
 	require.NoError(w, tx.Commit())
 }
 
-// branch is what the coordinator says of the i-th branch.
+// branch returns the i-th branch as the coordinator would describe it in a phase-two request.
 func branch(x string, i int, r rm.Registration) rm.Branch {
 	return rm.Branch{XID: x, ID: int64(i + 1), Type: r.Type, ResourceID: r.ResourceID, ApplicationData: r.ApplicationData}
 }
@@ -320,7 +323,7 @@ func (w *twins) end(b rm.Branch, commit bool) {
 	require.Equal(w, want, status)
 }
 
-// rows are those of a table, shown so that no two different values look the same.
+// rows returns the rows of a table, formatted so that no two different values look the same.
 func (w *twins) rows(table string) []string {
 	w.Helper()
 	var shown []string
@@ -339,7 +342,7 @@ func (w *twins) rows(table string) []string {
 	return rows
 }
 
-// read is what an application gets for a query: each row's values with their types.
+// read returns the result of a query as an application sees it: the values of each row, with their types.
 func (w *twins) read(from interface {
 	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
 }, query string) (all []string) {

@@ -102,8 +102,9 @@ func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string
 	return n, nil
 }
 
-// recordFailure stores the error of a failed message in its row. If counts is true, it also increments the message's
-// attempt counter. It sets the message aside, and returns true, if refused is true or the counter has reached limit.
+// recordFailure stores the error of a failed message in its row. If countsAsAttempt is true, it also increments the
+// message's attempt counter. It sets the message aside, and returns true, if permanent is true or the counter has
+// reached maxAttempts.
 func (o *Outbox) recordFailure(ctx context.Context, id int64, counts, refused bool, limit int, cause error) (aside bool, err error) {
 	var attempts int
 	if err := o.db.QueryRowContext(ctx, o.sql("SELECT attempts FROM qiao_outbox WHERE id = ?"), id).Scan(&attempts); err != nil {

@@ -29,6 +29,7 @@ type tally struct {
 	oldest time.Time
 }
 
+// add counts a message whose time is the given Unix time in milliseconds.
 func (t *tally) add(millis int64) {
 	t.size++
 	t.oldest = backlog.Earlier(t.oldest, time.UnixMilli(millis))
@@ -88,6 +89,7 @@ func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last i
 	if err != nil {
 		return 0, false, fmt.Errorf("count messages: %w", err)
 	}
+
 	open, err := o.open(ctx, writers)
 	if err != nil {
 		return 0, false, err

@@ -31,6 +31,7 @@ func (d database) requireTable(ctx context.Context, table, command string) error
 	return nil
 }
 
+// warnOfShardingProxy logs a warning if the table is behind a sharding proxy.
 func (d database) warnOfShardingProxy(ctx context.Context, table string) {
 	if d.driver != "sqlite" {
 		shardproxy.Warn(outside(ctx), d.db, d.driver == "pgx", table)
@@ -86,7 +87,7 @@ func (d database) deleteByID(table string) string {
 // list of 1,000 values into a join, which may scan the table.
 const perStatement = 500
 
-// each runs a query and calls row for each row of the result.
+// forEachRow runs a query and calls scanRow for each row of the result.
 func (d database) each(ctx context.Context, query string, args []any, row func(*sql.Rows) error) error {
 	rows, err := d.db.QueryContext(ctx, d.sql(query), args...)
 	if err != nil {

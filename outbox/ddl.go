@@ -39,6 +39,7 @@ func CreateInboxTable(ctx context.Context, db *sql.DB, driver string) error {
 	return create(ctx, db, driver, InboxDDL, "the table of the inbox")
 }
 
+// readScript returns the embedded SQL script for a driver. The prefix of the file name selects the tables.
 func readScript(prefix, driver string) (string, error) {
 	name := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}[driver]
 	if name == "" {
@@ -48,6 +49,7 @@ func readScript(prefix, driver string) (string, error) {
 	return string(script), err
 }
 
+// createFromScript runs the script that scriptFor returns for the driver. The description names the tables in errors.
 func create(ctx context.Context, db *sql.DB, driver string, scriptOf func(string) (string, error), what string) error {
 	script, err := scriptOf(driver)
 	if err != nil {

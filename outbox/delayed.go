@@ -31,7 +31,7 @@ type dueMessage struct {
 // each round.
 type delayedScan struct {
 	hasTable bool
-	// next is the earliest time for reading the next page.
+	// nextRead is the earliest time for reading the next page.
 	next time.Time
 	// after is the last message of the previous page. Continuing after it lets the scan get past messages that cannot
 	// be moved because their global transactions are stuck.
@@ -81,7 +81,7 @@ func (o *Outbox) duePage(ctx context.Context, after dueMessage, now time.Time) (
 	return page, err
 }
 
-// withoutUndecided removes the messages whose global transactions have not ended.
+// withoutUndecided removes the messages whose global transactions have not ended. It modifies page in place.
 func (o *Outbox) withoutUndecided(ctx context.Context, page []dueMessage) ([]dueMessage, error) {
 	writers := map[string]bool{}
 	for _, m := range page {
@@ -132,6 +132,7 @@ func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error 
 	if err != nil {
 		return err
 	}
+
 	// Check for undo records again, because a lagging replica may have served the first check. The rows are locked at
 	// this point, so no rollback can complete during this check.
 	list, args := in(xids)

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Of two messages, only that of the committed transaction is sent.
+// The example puts two messages. Only the message of the committed transaction is sent.
 func Example() {
 	ctx := context.Background()
 	coordinator, err := servertest.NewServer() // in production: qiao server

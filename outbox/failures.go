@@ -21,10 +21,10 @@ type failures struct {
 	topics map[string]*topicFailures
 	// broker holds the failures since the last successful call, for any topic.
 	broker failure
-	// sent counts the messages that the broker has accepted.
+	// sentCount counts the messages that the broker has accepted.
 	sent int
-	// retried is true if the latest failed call with a single message was a retry. It makes probes and retries
-	// alternate.
+	// lastFailureWasRetry is true if the latest failed call with a single message was a retry. It makes probes and
+	// retries alternate.
 	retried bool
 }
 
@@ -32,7 +32,7 @@ type failures struct {
 type failure struct {
 	times int
 	last  time.Time
-	// sent is the value of failures.sent at the last failure.
+	// sentCount is the value of failureTracker.sentCount at the last failure.
 	sent int
 	// isolated is true if the broker accepted other messages between the last two failures. Only then is the message or
 	// topic known to be at fault, rather than the broker.
@@ -42,22 +42,22 @@ type failure struct {
 // topicFailures is the state of a topic that has failed messages.
 type topicFailures struct {
 	failure
-	// messages counts the topic's failed messages that are still waiting to be sent.
+	// failedMessages counts the topic's failed messages that are still waiting to be sent.
 	messages int
 	// suspect is set when an untried message fails. It is cleared when the topic's oldest untried message, or a retry,
 	// succeeds.
 	suspect bool
-	// probes is the position in the rotation of probes: probes % probePlaces selects the place of the next probe. It
-	// advances after a failed probe, and after a successful probe at the places newest and between.
+	// probeIndex is the position in the rotation of probes: probeIndex % probePlaces selects the place of the next
+	// probe. It advances after a failed probe, and after a successful probe at the places fromNewest and fromBetween.
 	probes int
-	// newestWork is true if the last attempt with the topic's newest untried messages has succeeded. The relay then
-	// keeps sending from that end.
+	// newestSucceeded is true if the last attempt with the topic's newest untried messages has succeeded. The relay
+	// then keeps sending from that end.
 	newestWork bool
 	// credit is the number of further probes that may fail without a pause. A success earns credit, because it shows
 	// that only some of the topic's messages are bad, and the good messages can be found only by trying them.
 	credit int
-	// yield is the time until which the topic pauses in favor of messages that work (see mustYield). The pause is nine
-	// times as long as the topic's last failed call took, up to longestPause.
+	// yieldUntil is the time until which the topic pauses in favor of messages that work (see mustYield). The pause is
+	// yieldFactor times as long as the topic's last failed call took, up to maxBackoff.
 	yield time.Time
 }
 
@@ -69,8 +69,8 @@ const (
 	probePause = time.Second
 )
 
-// source identifies how the messages of an attempt were chosen: from one of the three probe places, or as a retry.
-// Ordinary batches use oldest.
+// attemptSource identifies how the messages of an attempt were chosen: from one of the three probe places, or as a
+// retry. Ordinary batches use fromOldest.
 type source int
 
 const (
@@ -104,7 +104,7 @@ func (f *failures) topicIsSuspect(name string) bool {
 // add records a failed call of Send. If the call had several messages, it is recorded only against the broker, because
 // it is unknown which message caused the failure.
 //
-// add returns true if the failure has used up a unit of the topic's credit, so that no pause needs to follow.
+// recordFailure returns true if the failure has used up a unit of the topic's credit, so that no pause needs to follow.
 func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit bool) {
 	after := func(old *failure) *failure {
 		if old == nil || old.times == 0 {
@@ -215,8 +215,8 @@ func (f *failures) retain(entries []entry) (gone []int64) {
 	return gone
 }
 
-// left returns how much of the backoff after the last failure remains. The backoff is capped at longest. A result of
-// zero or less means that the backoff is over.
+// remainingBackoff returns how much of the backoff after the last failure remains. The backoff is capped at limit. A
+// result of zero or less means that the backoff is over.
 func (f *failure) left(now time.Time, longest time.Duration) time.Duration {
 	if f.times == 0 {
 		return 0

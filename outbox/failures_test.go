@@ -14,7 +14,7 @@ import (
 
 func sqliteRig(t *testing.T) *rig { return newRig(t, "sqlite", testenv.SQLite(t)) }
 
-// failBad makes topics that begin with "bad" fail after a while.
+// failBad makes the broker fail messages whose topic begins with "bad". Each failed call advances the clock by after.
 func (g *rig) failBad(cause error, after time.Duration) {
 	g.broker = func(m Message) error {
 		if !strings.HasPrefix(m.Topic, "bad") {
@@ -70,7 +70,8 @@ func TestATopicThatIsSlowToFailIsSeldomTried(t *testing.T) {
 	require.Less(t, g.await(400), 10*time.Second)
 }
 
-// Traffic for another topic makes the relay retry failed messages all the time.
+// Traffic for another topic makes the relay retry failed messages constantly. These retries must not starve a good
+// message in the failing topic.
 func TestRetriesDoNotStarveTheirTopic(t *testing.T) {
 	g := sqliteRig(t)
 	g.broker = func(m Message) error {
@@ -99,7 +100,7 @@ func TestAnOutageIsProbedOnceASecond(t *testing.T) {
 	require.Less(t, g.await(200), 2*time.Second, "and nothing was set aside")
 }
 
-// While the broker is away, a backlog may grow that does not fit into memory.
+// While the broker is down, the backlog may grow too large for memory, so the relay must read only a part of it.
 func TestALongBacklogIsNotReadWhole(t *testing.T) {
 	g := sqliteRig(t)
 	g.failBad(errBroker, 0)
@@ -112,7 +113,8 @@ func TestALongBacklogIsNotReadWhole(t *testing.T) {
 	g.await(1000)
 }
 
-// One that always fails is due again after each pause of the relay.
+// A message that always fails is due again after each pause of the relay. It must not keep another failed message from
+// being retried.
 func TestMessagesThatHaveFailedTakeTurns(t *testing.T) {
 	g := sqliteRig(t)
 	g.put(Message{Topic: "bad"}, Message{Topic: "good"})

@@ -13,9 +13,10 @@ import (
 
 var growth = flag.Int("growth", 100, "the smaller number of messages in tests of growth")
 
-// cost returns the allocations of work, and the rows that it makes a database server read.
+// cost runs work, and returns the number of its allocations and the number of rows that it makes the database server
+// read.
 func (g *rig) cost(work func()) (allocations, rows int) {
-	g.db.SetMaxOpenConns(1) // the counters are those of a session
+	g.db.SetMaxOpenConns(1) // the server keeps these counters for each session
 	count := func() (allocations, rows int) {
 		if g.driver == "mysql" {
 			for _, name := range []string{"Handler_read_key", "Handler_read_next", "Handler_read_rnd_next"} {
@@ -39,7 +40,7 @@ func (g *rig) cost(work func()) (allocations, rows int) {
 	return allocations - allocationsBefore, rows - rowsBefore
 }
 
-// obstacles write n messages that cannot be sent.
+// obstacles holds functions that each write n messages that cannot be sent, each for a different reason.
 var obstacles = map[string]func(g *rig, n int){
 	"nothing": func(*rig, int) {},
 	"an open transaction": func(g *rig, n int) {

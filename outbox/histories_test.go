@@ -19,35 +19,37 @@ import (
 
 var histories = flag.Int("histories", 60, "how many random histories of an outbox to try")
 
-// What becomes of a global transaction.
+// The possible outcomes of a global transaction.
 const (
 	undecided = iota
 	committed
 	rolledBack
 )
 
-// written is a message of a history.
+// writtenMessage is the test's record of a message that a history has written.
 type written struct {
 	key, writer string
 	delivered   bool
 }
 
-// world is an outbox, the global transactions that write into it, and its relays, whose
-// clock the history turns.
+// world simulates an outbox, the global transactions that write to it, and its relays. The test controls the relays'
+// clock.
 type world struct {
 	t      *testing.T
 	random *rand.Rand
 	out    *Outbox
 	now    time.Time
 	relays []*Relay
-	// outcomes of the global transactions; messages in their order, by their ids' numbers.
+	// outcomes holds the outcome of each global transaction, by XID. messages holds the messages in the order of
+	// writing; a message's ID is its index.
 	outcomes map[string]int
 	messages []*written
-	// inSend: a relay is sending, and others may act meanwhile, but not send from there.
+	// inSend is true while one relay is paused inside Send and the other relays run. They must not pause in the same
+	// way.
 	inSend bool
-	// reliable: the broker takes everything and no relay dies.
+	// reliable is true if the broker accepts every message and no relay dies.
 	reliable bool
-	// kill ends the process of a relay that does a round.
+	// kill holds, for each relay that is running a round, a function that simulates the death of its process.
 	kill map[*Relay]context.CancelFunc
 }
 
@@ -57,7 +59,7 @@ const historyLease = time.Hour
 func newWorld(t *testing.T, seed uint64) *world {
 	db, err := sql.Open("sqlite", ":memory:")
 	require.NoError(t, err)
-	db.SetMaxOpenConns(1) // each has a database of its own
+	db.SetMaxOpenConns(1) // each connection would have its own in-memory database
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), db, datasource.SQLite))
 	require.NoError(t, CreateTables(t.Context(), db, "sqlite"))
@@ -76,12 +78,12 @@ func (w *world) execute(statement string, args ...any) {
 	require.NoError(w.t, err, statement)
 }
 
-// write is a local transaction, as AT commits it: messages and an undo record.
+// write simulates a local transaction as AT commits it: it inserts messages and an undo record together.
 func (w *world) write() {
 	writer := ""
 	switch w.random.IntN(4) {
 	case 0: // outside of global transactions
-	case 1: // one more branch
+	case 1: // another branch of an undecided global transaction
 		for x, outcome := range w.outcomes {
 			if outcome == undecided && (writer == "" || x < writer) {
 				writer = x
@@ -105,8 +107,8 @@ func (w *world) write() {
 	w.execute("COMMIT")
 }
 
-// decide ends a global transaction. Its undo records may go later, as phase two reaches
-// them; its messages count as committed from now on.
+// decide commits or rolls back a global transaction. After a commit, its messages count as committed at once, although
+// its undo records may be deleted only later, as phase two reaches them.
 func (w *world) decide() {
 	for i := range len(w.outcomes) {
 		x := fmt.Sprintf("tc:8091:%d", i)
@@ -131,8 +133,8 @@ func (w *world) decide() {
 
 var errBroker = errors.New("the broker does not answer")
 
-// newRelay returns a relay whose process may die at each step: its context then ends, which
-// keeps it from the database, and it is replaced.
+// newRelay returns a relay whose process may die at any step. The test simulates that by canceling the relay's context,
+// which cuts it off from the database, and then replaces the relay.
 func (w *world) newRelay() *Relay {
 	var r *Relay
 	r, err := newRelay(w.out, RelayConfig{
@@ -144,7 +146,7 @@ func (w *world) newRelay() *Relay {
 	return r
 }
 
-// turn lets one relay do a round, unless it is in the middle of one.
+// turn lets a random relay run one round, unless a relay is paused inside Send.
 func (w *world) turn() {
 	if w.inSend {
 		return
@@ -167,7 +169,7 @@ func (w *world) round(i int) {
 	require.NoError(w.t, err)
 }
 
-// send is the broker, and whatever happens while it works.
+// send simulates the broker. At random it accepts only some of the messages, kills the relay, or pauses the relay.
 func (w *world) send(r *Relay, messages []Message) error {
 	taken := len(messages)
 	fate := w.random.IntN(8)
@@ -175,7 +177,7 @@ func (w *world) send(r *Relay, messages []Message) error {
 		taken = w.random.IntN(len(messages) + 1)
 	}
 	for i, m := range messages[:taken] {
-		if i == 1 && fate == 7 && !w.inSend && !w.reliable { // this process stands still, and others go on
+		if i == 1 && fate == 7 && !w.inSend && !w.reliable { // this relay pauses while the other relays run
 			w.inSend = true
 			w.now = w.now.Add(2 * historyLease)
 			for j, other := range w.relays {
@@ -199,7 +201,8 @@ func (w *world) send(r *Relay, messages []Message) error {
 	return nil
 }
 
-// deliver checks what a consumer sees.
+// deliver checks a message as a consumer would see it: its transaction has committed, and it has not overtaken an
+// earlier message with its key.
 func (w *world) deliver(m Message) {
 	var n int
 	_, err := fmt.Sscan(m.ID, &n)
@@ -214,8 +217,8 @@ func (w *world) deliver(m Message) {
 	this.delivered = true
 }
 
-// Whatever dies, stands still or fails, a message is sent when its transaction has
-// committed, never before, never without that, and after those before it with its key.
+// Relays die or pause, and the broker fails, at random. Even so, a message must be sent if and only if its transaction
+// has committed, never before the commit, and only after the earlier messages with its key.
 func TestHistories(t *testing.T) {
 	for seed := range uint64(*histories) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

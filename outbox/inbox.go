@@ -59,6 +59,7 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 	return applied, nil
 }
 
+// mysqlDeadlock is the number of MySQL's error ER_LOCK_DEADLOCK.
 const mysqlDeadlock = 1213
 
 // applyFirst inserts the inbox record of a message and runs work, in one local transaction. If the record already
@@ -116,6 +117,8 @@ func (box *Inbox) Clean(ctx context.Context, keep time.Duration) (deleted int64,
 	return deleted, nil
 }
 
+// cleanPage deletes up to maxPerStatement of this consumer's records that were applied before the given Unix time in
+// milliseconds, and returns their number.
 func (box *Inbox) cleanPage(ctx context.Context, before int64) (int64, error) {
 	const old = " FROM qiao_inbox WHERE consumer = ? AND applied < ? ORDER BY applied LIMIT ?"
 	statement := "DELETE FROM qiao_inbox WHERE digest IN (SELECT digest" + old + ")"

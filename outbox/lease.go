@@ -13,13 +13,13 @@ import (
 // Another relay treats the lease as expired when it has seen no change of the counter for a while, measured on its
 // local clock. So the clocks of the machines need not be synchronized.
 type lease struct {
-	// me is the random ID of this relay.
+	// relayID is the random ID of this relay.
 	me string
 	// duration is how long the owner may send after a heartbeat.
 	duration time.Duration
-	// until is the time by which this relay must stop sending, unless it renews the lease.
+	// validUntil is the time by which this relay must stop sending, unless it renews the lease.
 	until time.Time
-	// owner and beat are the values last read from the row; since is when they were first seen.
+	// owner and beat are the values last read from the row; unchangedSince is when they were first seen.
 	owner string
 	beat  int64
 	since time.Time
@@ -32,6 +32,7 @@ func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (h
 	if l.until.Sub(start) >= l.duration/2 {
 		return true, nil
 	}
+
 	var owner string
 	var beat int64
 	if err := o.db.QueryRowContext(ctx, "SELECT owner, beat FROM qiao_outbox_relay WHERE id = 1").Scan(&owner, &beat); err != nil {

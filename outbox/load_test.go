@@ -17,7 +17,7 @@ import (
 
 var load = flag.Int("load", 15, "transactions of each writer in the test under load")
 
-// count adds one to a counter and announces its new value.
+// count increments a counter and puts a message with its new value, in one local transaction.
 func (p *place) count(ctx context.Context, counter int, commit bool) error {
 	tx, err := p.plain.BeginTx(ctx, nil)
 	if err != nil {
@@ -33,7 +33,8 @@ func (p *place) count(ctx context.Context, counter int, commit bool) error {
 	return tx.Commit()
 }
 
-// Eight writers share four keys while a transaction stays open: each committed message arrives once, and in order.
+// Eight writers share four keys while another transaction stays open. Each committed message must arrive once, and in
+// order.
 func TestTwoRelaysUnderLoad(t *testing.T) {
 	for name, on := range databases {
 		t.Run(name, func(t *testing.T) {
@@ -45,7 +46,7 @@ func TestTwoRelaysUnderLoad(t *testing.T) {
 				_, err := p.plain.ExecContext(t.Context(), statement)
 				require.NoError(t, err)
 			}
-			if on.driver != "sqlite" { // it has one writer at a time
+			if on.driver != "sqlite" { // SQLite allows only one writer at a time
 				open, err := p.plain.BeginTx(t.Context(), nil)
 				require.NoError(t, err)
 				defer func() { require.NoError(t, open.Rollback()) }()

@@ -28,6 +28,7 @@ var monitors = struct {
 	byPool map[weak.Pointer[sql.DB]]*monitor
 }{byPool: map[weak.Pointer[sql.DB]]*monitor{}}
 
+// registerCollector registers collectSamples with the metrics on its first call.
 var observeMonitors = sync.OnceFunc(func() { backlog.Observe(collect) })
 
 // monitor counts the messages of one outbox when metrics are collected.
@@ -114,6 +115,8 @@ func (m *monitor) startCount() (done <-chan struct{}) {
 	return m.counting
 }
 
+// count takes a census of the outbox and stores the result. It removes the monitor if the pool has been closed or
+// garbage collected.
 func (m *monitor) count(previous *census) {
 	defer m.endCount()
 	db := m.pool.Value()

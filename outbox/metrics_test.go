@@ -71,7 +71,7 @@ func TestACensusOfALongTable(t *testing.T) {
 	censusWindow = 20
 	onAll(t, func(g *rig) {
 		obstacles["set aside"](g, 2000)
-		if g.driver == "pgx" { // as autovacuum does; without statistics it sorts a table as short as this
+		if g.driver == "pgx" { // as autovacuum would; without statistics, PostgreSQL sorts a table as small as this
 			g.exec(g.db, "ANALYZE qiao_outbox")
 		}
 		require.Equal(g, &tally{}, g.gauge(backlog.Outbox))

@@ -51,7 +51,7 @@ type Message struct {
 // Outbox is the table of messages in one database. It is safe for concurrent use.
 type Outbox struct {
 	database
-	// locking is " FOR UPDATE", or "" for SQLite. Appended to a query, it makes the primary serve the query, even
+	// forUpdate is " FOR UPDATE", or "" for SQLite. Appended to a query, it makes the primary serve the query, even
 	// behind a proxy that sends reads to replicas.
 	locking string
 	// name is the name of the database, for metrics and logs.
@@ -151,6 +151,8 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 	return nil
 }
 
+// insert writes rows of seven values each, at most maxInsertRows with one statement. into is the table's name, followed
+// by its list of columns.
 func (o *Outbox) insert(ctx context.Context, tx Execer, into string, args []any) error {
 	const perRow = 7
 	for some := range slices.Chunk(args, perRow*maxInsertRows) {
@@ -169,7 +171,7 @@ func (m *Message) check() (headers string, err error) {
 	}
 	type field struct {
 		name, text string
-		limit      int
+		limit      int // in characters; 0 means no limit
 	}
 	fields := []field{{"ID", m.ID, 64}, {"Topic", m.Topic, 255}, {"Key", m.Key, 255}}
 	for name, value := range m.Headers {

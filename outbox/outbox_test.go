@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// patience ends a test that hangs.
+// testTimeout limits a wait, so that a hanging test fails.
 const patience = time.Minute
 
 var databases = map[string]struct {
@@ -37,7 +37,7 @@ var databases = map[string]struct {
 	"PostgreSQL": {"pgx", testenv.PostgreSQL}, "SQLite": {"sqlite", testenv.SQLite},
 }
 
-// place is a database with an outbox.
+// testDatabase is a database with an outbox.
 type place struct {
 	driver, dsn string
 	plain       *sql.DB
@@ -56,7 +56,7 @@ func newPlace(t *testing.T, driver, dsn string) *place {
 	dialect, err := datasource.DialectOf(driver)
 	require.NoError(t, err)
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), p.plain, dialect))
-	for range 2 { // the second time they are there
+	for range 2 { // the second call must accept the existing tables
 		require.NoError(t, outbox.CreateTables(t.Context(), p.plain, driver))
 	}
 	p.out, err = outbox.Open(t.Context(), p.plain, driver)
@@ -64,7 +64,8 @@ func newPlace(t *testing.T, driver, dsn string) *place {
 	return p
 }
 
-// relay sends the messages of the outbox to the result.
+// relay starts a relay that calls take for each message. Messages for which take returns nil go to the returned
+// channel.
 func (p *place) relay(t *testing.T, take func(outbox.Message) error) <-chan outbox.Message {
 	t.Helper()
 	sent := make(chan outbox.Message, 100)
@@ -95,8 +96,8 @@ func next(t *testing.T, sent <-chan outbox.Message) outbox.Message {
 	}
 }
 
-// A message leaves when the global transaction has committed, not when the local one has,
-// and never after a rollback.
+// A message is sent only after its global transaction has committed; the local commit is not enough. It is never sent
+// after a rollback.
 func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 	coordinator := servertest.Start(t)
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "outbox"})
@@ -121,11 +122,13 @@ func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 					tx, err := db.BeginTx(ctx, nil)
 					require.NoError(t, err)
 					require.NoError(t, p.out.Put(ctx, tx, outbox.Message{ID: id, Topic: "orders", Key: "7", Headers: map[string]string{"kind": "new '?'"}, Body: []byte{0, 0xff}}))
-					// A statement without the context belongs to the transaction, too.
+					// A statement belongs to the global transaction of its local transaction, even if its own context
+					// has no XID.
 					require.NoError(t, p.out.Put(t.Context(), tx, outbox.Message{ID: id + "-more", Topic: "orders"}, outbox.Message{ID: id + "-last", Topic: "orders"}))
 					require.NoError(t, tx.Commit())
 
-					// The relay comes by: it sends what was written later, outside.
+					// Show that the relay has seen these messages: it sends a later message that is outside the global
+					// transaction.
 					require.NoError(t, p.out.Put(t.Context(), p.plain, outbox.Message{ID: "outside", Topic: "orders"}))
 					assert.Equal(t, "outside", next(t, sent).ID)
 					var backlog outbox.Backlog
@@ -152,8 +155,8 @@ func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 	}
 }
 
-// A message that the broker does not take holds up those with its key, until it is set aside
-// for somebody to look at.
+// A message that the broker does not accept blocks the later messages with its key, until it is set aside for an
+// operator.
 func TestPoisonIsSetAside(t *testing.T) {
 	p := newPlace(t, "sqlite", testenv.SQLite(t))
 	put := func(id, key string) {
@@ -173,7 +176,7 @@ func TestPoisonIsSetAside(t *testing.T) {
 		return nil
 	})
 	assert.Equal(t, "after huge", next(t, sent).ID)
-	// The odd one counts as poison only when it fails while others are sent.
+	// A failure of the message "odd" counts as an attempt only if other messages are being sent.
 	for odd := ""; odd != "after odd"; odd = next(t, sent).ID {
 		put("other", "")
 	}
@@ -198,7 +201,8 @@ func TestPoisonIsSetAside(t *testing.T) {
 	assert.Empty(t, aside)
 }
 
-// A service without the SDK may write rows. One that is no message is set aside, and holds up no other.
+// A service without the SDK may write rows to the outbox. A row that is not a valid message is set aside, and blocks no
+// other message.
 func TestARowThatIsNoMessage(t *testing.T) {
 	p := newPlace(t, "sqlite", testenv.SQLite(t))
 	for _, id := range []string{"first", "second"} {
@@ -217,7 +221,8 @@ func TestARowThatIsNoMessage(t *testing.T) {
 	assert.Contains(t, aside[0].LastError, "no JSON object of texts")
 }
 
-// MySQL 5.7 gives the id of a message that another relay has deleted to a new one after a restart. That one is sent, too.
+// After a restart, MySQL 5.7 can give a new message the row ID of a message that another relay has deleted. The new
+// message must be sent too.
 func TestAnIDThatComesAgain(t *testing.T) {
 	p := newPlace(t, "sqlite", testenv.SQLite(t))
 	put := func(id string) {
@@ -236,7 +241,8 @@ func TestAnIDThatComesAgain(t *testing.T) {
 	assert.Equal(t, "new", next(t, sent).ID)
 }
 
-// Send owns its slice: one that filters it in place leaves no message behind to be sent again.
+// Send may modify its slice. If it filters the slice in place, all messages must still be deleted, so that none is sent
+// again.
 func TestSendMayChangeItsMessages(t *testing.T) {
 	p := newPlace(t, "sqlite", testenv.SQLite(t))
 	require.NoError(t, p.out.Put(t.Context(), p.plain, outbox.Message{Topic: "old"}, outbox.Message{Topic: "new"}))
@@ -254,7 +260,7 @@ func TestSendMayChangeItsMessages(t *testing.T) {
 	assert.Zero(t, backlog)
 }
 
-// A statement has room for 32,766 values on SQLite.
+// SQLite allows at most 32,766 values in a statement, so this test uses more messages than that.
 func TestALargeBatch(t *testing.T) {
 	p := newPlace(t, "sqlite", testenv.SQLite(t))
 	const n = 32_800
@@ -286,7 +292,7 @@ func TestALargeBatch(t *testing.T) {
 	assert.Zero(t, left)
 }
 
-// What a table would cut off or change is refused before anything is written.
+// Put rejects text that the database would truncate or alter, before it writes any message.
 func TestPutRefuses(t *testing.T) {
 	p := newPlace(t, "sqlite", testenv.SQLite(t))
 	for _, m := range []outbox.Message{
@@ -305,7 +311,7 @@ func TestPutRefuses(t *testing.T) {
 	require.ErrorContains(t, err, "Send is missing")
 }
 
-// A database that is busy or away is not said to lack tables.
+// If the database is busy or unreachable, Open must report that error, and not claim that tables are missing.
 func TestOpenNamesTheTroubleOfTheDatabase(t *testing.T) {
 	dsn := "file:" + filepath.Join(t.TempDir(), "outbox.db")
 	newPlace(t, "sqlite", dsn)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// passed holds the suspect messages of one topic that the queue's scan has passed over (see queue.batch). They are the
-// candidates for probes and retries. Only the first waiting message of each key is included, because later messages
-// must not overtake it.
+// suspectMessages holds the suspect messages of one topic that the queue's scan has passed over (see queue.nextBatch).
+// They are the candidates for probes and retries. Only the first waiting message of each key is included, because later
+// messages must not overtake it.
 //
 // Removal is lazy: an element that is out of date, because its message was sent or has failed, is dropped only when it
 // is next in line. This keeps the cost of an attempt independent of the number of messages.
@@ -19,7 +19,7 @@ type passed struct {
 	retries retries
 }
 
-// isUntried reports whether e is still waiting and has not failed, so that it still belongs in passed.untried.
+// isUntried reports whether e is still waiting and has not failed, so that it still belongs in suspectMessages.untried.
 func (f *failures) isUntried(e *entry) bool { return !e.done && f.messages[e.id] == nil }
 
 // add adds a message to untried, or to retries if it has failed. It is called again after each failure.

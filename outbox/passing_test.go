@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// failKeys makes keys that begin with "bad" fail after a while, and returns the count of such calls.
+// failKeys makes the broker fail messages whose key begins with "bad". Each failed call advances the clock by after.
+// The result points to the number of failed calls.
 func (g *rig) failKeys(after time.Duration) (failures *int) {
 	failures = new(int)
 	g.broker = func(m Message) error {
@@ -25,14 +26,14 @@ func (g *rig) failKeys(after time.Duration) (failures *int) {
 	return failures
 }
 
-// fillKeys writes n messages of one topic, each with its own key, which is also its id.
+// fillKeys writes n messages to one topic. Each message has a different key, which is also its ID.
 func (g *rig) fillKeys(prefix string, n int) {
 	g.exec(g.db, fmt.Sprintf("WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %d) "+
 		"INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) "+
 		"SELECT '%s' || i, '', 't', '%[2]s' || i, '', '', 0 FROM n", n, prefix))
 }
 
-// unsyncedRig is for tests with thousands of writes.
+// unsyncedRig returns an SQLite rig that does not sync to disk, for tests with thousands of writes.
 func unsyncedRig(t *testing.T) *rig {
 	g := sqliteRig(t)
 	g.db.SetMaxOpenConns(1)
@@ -49,7 +50,7 @@ func TestAGoodMessagePassesFailingOnesOfItsTopic(t *testing.T) {
 		g.put(Message{ID: "first", Topic: "t", Key: "good"}, Message{ID: "held", Topic: "t", Key: "bad1"})
 		limit := 3*time.Second + time.Duration(n)*busyPace
 		require.LessOrEqual(t, g.await(1), limit)
-		for i := range probePlaces { // whichever place has its turn
+		for i := range probePlaces { // the limit must hold at every position in the rotation of probes
 			g.idle(time.Duration(5+i) * time.Second)
 			g.put(Message{ID: "later", Topic: "t", Key: "good"})
 			require.LessOrEqual(t, g.await(2+i), limit)
@@ -110,7 +111,7 @@ func TestAnOutageAmidFailingKeysIsProbedGently(t *testing.T) {
 	g := unsyncedRig(t)
 	g.failKeys(0)
 	g.fillKeys("bad", 400)
-	for i := range 10 { // earns all the credit that there is
+	for i := range 10 { // these successes give the topic the maximum credit
 		g.idle(time.Second)
 		g.put(Message{Topic: "t"})
 		g.await(i + 1)
@@ -134,7 +135,8 @@ func TestAfterAnOutageTheOldestGoFirst(t *testing.T) {
 	require.True(t, slices.IsSorted(g.sent[1000:]))
 }
 
-// The choice of an attempt must not go through all waiting messages.
+// Choosing an attempt must not scan all waiting messages, so the cost per message must stay constant as the backlog
+// grows.
 func TestFailingKeysCostTheSameForEachMessage(t *testing.T) {
 	drain := func(n int) (allocated uint64, failures int) {
 		g := unsyncedRig(t)

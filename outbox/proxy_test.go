@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// splitting is a proxy that sends half of the reads to a replica.
+// splittingProxy simulates a proxy that sends half of the reads to a replica.
 type splitting struct {
 	driver           driver.Driver
 	primary, replica string
@@ -54,7 +54,8 @@ func (c *splitConn) QueryContext(ctx context.Context, query string, args []drive
 	return to.(driver.QueryerContext).QueryContext(ctx, query, args)
 }
 
-// A proxy may look for undo records on a replica that has none yet. That lets no message leave too early.
+// A proxy may send the query for undo records to a replica that has not received them yet. No message may be sent too
+// early because of that.
 func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	proxy := &splitting{primary: "file:" + t.TempDir() + "/primary.db", replica: "file:" + t.TempDir() + "/replica.db"}
 	for _, dsn := range []string{proxy.primary, proxy.replica} {
@@ -98,7 +99,7 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	require.Equal(t, []string{"1", "2"}, sent)
 }
 
-// behind is a proxy that sends reads to a replica, unless they lock rows.
+// laggingProxy simulates a proxy that sends reads to a lagging replica, unless they lock rows.
 type behind struct{ driver.Connector }
 
 func (b behind) Connect(ctx context.Context) (driver.Conn, error) {
@@ -119,7 +120,8 @@ func (c behindConn) QueryContext(ctx context.Context, query string, args []drive
 	return c.Conn.(driver.QueryerContext).QueryContext(ctx, query, args)
 }
 
-// A replica that is behind shows messages that were sent long ago. They are not sent again and again until it has caught up.
+// A lagging replica still shows messages that were sent long ago. The relay must not keep sending them again while the
+// replica catches up.
 func TestAReplicaThatIsBehind(t *testing.T) {
 	for name, dsn := range map[string]string{"mysql": testenv.MariaDB(t) + "?interpolateParams=true", "pgx": testenv.PostgreSQL(t)} {
 		plain, err := sql.Open(name, dsn)

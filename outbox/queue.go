@@ -33,21 +33,21 @@ type queue struct {
 	newest  int64           // the table's highest row ID just before the snapshot
 	taken   time.Time
 
-	// pos is the index at which batch continues its scan. Each entry before pos is done, or waits for its global
-	// transaction or for an earlier message with its key, or is in passed.
+	// scanPos is the index at which nextBatch continues its scan. Each entry before scanPos is done, or waits for its
+	// global transaction or for an earlier message with its key, or is in suspects.
 	pos int
-	// passed holds, by topic, the suspect messages that the scan has passed over. A message is suspect if it or its
-	// topic has failed; see failures.
+	// suspects holds, by topic, the suspect messages that the scan has passed over. A message is suspect if it or its
+	// topic has failed; see failureTracker.
 	passed map[string]*passed
-	// progress counts the entries that have been done since the last rewind.
+	// doneSinceRewind counts the entries that have been done since the last rewind.
 	progress int
 }
 
 const (
 	// maxBytes limits the total size of the bodies in one call of Send. A larger message is sent alone.
 	maxBytes = 4 << 20
-	// maxGaps limits the scan of batch to this many entries for each message that the batch has room for. The limit is
-	// needed because the next call may have to scan the same entries again.
+	// maxScanPerMessage limits the scan of nextBatch to this many entries for each message that the batch has room for.
+	// The limit is needed because the next call may have to scan the same entries again.
 	maxGaps = 100
 	// busyPace and idlePace set the minimum interval between snapshots, per row that the next snapshot would read
 	// again. This keeps the load on the database constant as blocked rows accumulate. busyPace applies if there is a
@@ -60,7 +60,7 @@ const (
 // the relay's memory during an outage of the broker. It is a variable so that a test can lower it.
 var maxLookahead = 500_000
 
-// batchBuilder collects the messages for one call of Send, up to width messages and maxBytes.
+// batchBuilder collects the messages for one call of Send, up to batchSize messages and maxBatchBytes.
 type batchBuilder struct {
 	entries []*entry
 	width   int
@@ -80,11 +80,11 @@ func (b *batchBuilder) add(e *entry) bool {
 	return true
 }
 
-// batch returns up to width messages that are ready to be sent and are not suspect, in ID order. A message is ready if
-// its global transaction has ended, and every earlier message with its key is done or is in the same batch.
+// nextBatch returns up to batchSize messages that are ready to be sent and are not suspect, in ID order. A message is
+// ready if its global transaction has ended, and every earlier message with its key is done or is in the same batch.
 //
-// Until it has found the first message, batch advances pos past the entries that it cannot use, and records the suspect
-// entries in passed.
+// Until it has found the first message, nextBatch advances scanPos past the entries that it cannot use, and records the
+// suspect entries in q.suspects.
 func (q *queue) batch(width int, f *failures) []*entry {
 	b := batchBuilder{width: width}
 	last := map[string]*entry{} // the last entry of each key in the batch
@@ -103,7 +103,7 @@ func (q *queue) batch(width int, f *failures) []*entry {
 	return b.entries
 }
 
-// batchFrom builds a batch of up to width messages from the oldest or the newest end of a topic's untried messages.
+// batchFrom builds a batch of up to batchSize messages from the oldest or the newest end of a topic's untried messages.
 // With each of these messages it takes the ready messages that follow it under the same key.
 func (q *queue) batchFrom(p *passed, end source, width int, f *failures) []*entry {
 	b := batchBuilder{width: width}
@@ -124,8 +124,8 @@ func (q *queue) batchFrom(p *passed, end source, width int, f *failures) []*entr
 	return b.entries
 }
 
-// pass adds e to q.passed if the scan has already passed e, and e waits neither for its global transaction nor for an
-// earlier message. It is called whenever this may have become true, and after each failure of e.
+// addSuspect adds e to q.suspects if the scan has already passed e, and e waits neither for its global transaction nor
+// for an earlier message. It is called whenever this may have become true, and after each failure of e.
 func (q *queue) pass(e *entry, f *failures) {
 	ahead := q.pos < len(q.entries) && e.id >= q.entries[q.pos].id
 	if ahead || e.done || e.prev != nil || q.open[e.xid] {
@@ -137,7 +137,7 @@ func (q *queue) pass(e *entry, f *failures) {
 	q.passed[e.topic].add(e, f)
 }
 
-// rewind restarts the scan, so that batch considers all entries again.
+// rewind restarts the scan, so that nextBatch considers all entries again.
 func (q *queue) rewind() {
 	q.pos = 0
 	q.progress = 0
@@ -194,7 +194,7 @@ func (q *queue) hasMore() bool {
 }
 
 // refresh replaces the queue with a new snapshot, and reports whether it did. The new snapshot has room for at least
-// page more messages. refresh does nothing if the last snapshot is too recent for its size (see busyPace).
+// minRows more messages. refresh does nothing if the last snapshot is too recent for its size (see busyPace).
 func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() time.Time) (bool, error) {
 	within := func(rows int, pace time.Duration) bool {
 		return !q.hasMore() && now().Sub(q.taken) < (time.Duration(rows)*pace).Truncate(10*time.Millisecond)
@@ -243,6 +243,7 @@ func (q *queue) load(ctx context.Context, o *Outbox, limit int, idle bool) (err 
 	q.left = len(q.entries)
 	q.partial = len(q.entries) == limit
 	q.link()
+
 	writers := map[string]bool{}
 	for _, e := range q.entries {
 		if e.xid != "" {

@@ -87,9 +87,9 @@ type Relay struct {
 	failed  failures
 	delayed delayedScan
 	// batchSize is the largest number of messages for the next call of Send. It drops to 1 after a batch has failed,
-	// and then at most doubles with each success. page is the minimum row limit of a snapshot.
+	// and then at most doubles with each success. minSnapshotRows is the minimum row limit of a snapshot.
 	batchSize, page int
-	// sent holds the rows of messages that were sent but have not been deleted yet.
+	// pendingDeletes holds the rows of messages that were sent but have not been deleted yet.
 	sent []rowID
 
 	// A relay stops in up to three stages. First, closing cancels database reads and prevents further calls of Send.
@@ -219,7 +219,7 @@ func (r *Relay) handOver(ctx context.Context) error {
 	err := r.deleteSent(ctx)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeWait)
 	defer cancel()
-	if err != nil {
+	if err != nil { // try once more, but briefly, to leave time for releasing the lease
 		briefly, cancel := context.WithTimeout(ctx, abortWait/2)
 		defer cancel()
 		err = r.deleteSent(briefly)

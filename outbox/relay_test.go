@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A statement that waited for an uncommitted row would fail its round. Query plans depend on the sizes.
+// No statement of the relay may wait for an uncommitted row, because its round would then fail. The test uses several
+// table sizes, because the query plans depend on the size.
 func TestAnOpenLocalTransactionStopsNothing(t *testing.T) {
 	onServers(t, func(g *rig) {
 		g.relay.cfg.Batch, g.relay.page = 2000, 2000
@@ -75,7 +76,7 @@ func TestASnapshotThatIsOutOfDate(t *testing.T) {
 	g.put(Message{ID: "1", Topic: "t"}, Message{ID: "2", Topic: "t"})
 	g.await(1)
 	g.exec(g.db, "DELETE FROM qiao_outbox; UPDATE sqlite_sequence SET seq = 1")
-	g.putGlobal(g.db) // with the id of the second
+	g.putGlobal(g.db) // reuses the row ID of the second message
 	g.idle(time.Second)
 	require.Equal(t, []string{"1"}, g.sent)
 }
@@ -135,7 +136,7 @@ func TestASlowBrokerCausesNoDuplicates(t *testing.T) {
 	}
 }
 
-// startSending returns a relay that is inside send with ten messages.
+// startSending starts a relay with ten messages, and returns it as soon as it has called send.
 func (g *rig) startSending(send func(context.Context) error) *Relay {
 	g.fill(10, func(int) Message { return Message{Topic: "t"} })
 	called := make(chan struct{})
@@ -171,7 +172,7 @@ func TestStoppingDuringSend(t *testing.T) {
 	ignores := func(context.Context) error { return heeds(context.Background()) }
 	for name, c := range map[string]struct {
 		send         func(context.Context) error
-		limit, takes time.Duration // without a limit: Close
+		limit, takes time.Duration // if limit is zero, the test calls Close instead of Shutdown
 		left         int
 		leased       bool
 	}{

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// rig is an outbox with a relay whose rounds and clock the test drives.
+// rig is a test fixture with an outbox and a relay. The test runs the relay's rounds and controls its clock.
 type rig struct {
 	*testing.T
 	*Outbox
@@ -88,7 +88,8 @@ func (g *rig) fill(n int, message func(int) Message) {
 	g.put(messages...)
 }
 
-// putGlobal writes a message with the key "held" as a branch of an open global transaction does.
+// putGlobal writes a message with the key "held" and an undo record, as a branch of an unfinished global transaction
+// would.
 func (g *rig) putGlobal(on Execer) {
 	g.exec(on, "INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) "+
 		"VALUES ('global', 'tc:8091:1', 't', 'held', '', '', 0)")
@@ -102,7 +103,7 @@ func (g *rig) round() {
 	g.now = g.now.Add(wait)
 }
 
-// await runs the relay until it has sent n messages in all, and returns how long that took on its clock.
+// await runs the relay until it has sent n messages in total, and returns how long that took on the relay's clock.
 func (g *rig) await(n int) time.Duration {
 	began := g.now
 	for len(g.sent) < n {

@@ -21,7 +21,7 @@ const (
 // has messages to send.
 //
 // It returns how long to wait before the next round. It returns only database errors; a failure of Send is handled by
-// sendFailed.
+// handleSendError.
 func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	reading, cancel := context.WithTimeout(ctx, databaseWait)
 	defer cancel()
@@ -87,7 +87,7 @@ func (r *Relay) choose(ctx context.Context) (next attempt, wait time.Duration, e
 			*q = queue{} // a smaller snapshot may succeed
 			return attempt{}, 0, err
 		}
-		if refreshed && !q.partial {
+		if refreshed && !q.partial { // a complete snapshot shows which failed messages no longer wait
 			for _, id := range r.failed.retain(q.entries) {
 				r.forgetFailure(ctx, id)
 			}
@@ -110,7 +110,7 @@ func (r *Relay) sendWait() time.Duration { return max(r.cfg.Lease, 10*time.Secon
 // errNotSent means that the relay was closed or lost its lease before it could call Send.
 var errNotSent = errors.New("the relay may not send")
 
-// send calls Send with a timeout. If the context ends while Send is still running, it calls overdue, which round uses
+// send calls Send with a timeout. If the context ends while Send is still running, it calls onOverdue, which round uses
 // to stop renewing the lease. It converts a panic in Send into an error, so that the panic does not crash the
 // application that hosts the relay.
 func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (err error) {
@@ -164,7 +164,9 @@ func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause erro
 	counts := f != nil && f.isolated
 	hopeless := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
 	var aside bool
-	if hopeless || counts || f.times == 1 { // otherwise the broker may be down, so skip the write
+	// Write to the row only if the failure is permanent, counts as an attempt, or is the message's first failure.
+	// Otherwise the broker may be down, so skip the write.
+	if hopeless || counts || f.times == 1 {
 		ctx, cancel := context.WithTimeout(ctx, databaseWait)
 		defer cancel()
 		aside, err = r.out.recordFailure(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
@@ -172,6 +174,7 @@ func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause erro
 			return err
 		}
 	}
+
 	details := []any{"message", m.ID, "topic", m.Topic, "key", m.Key, "xid", m.XID, "error", cause}
 	if !aside {
 		r.log.Failed(ctx, r.out.name, strconv.FormatInt(id, 10), "a message of the outbox was not sent; the relay tries again", details...)

@@ -3,12 +3,10 @@ package outbox
 import "time"
 
 // schedule chooses the next attempt among the messages of q, or returns how long to wait if nothing is due. healthy is
-// the next batch of messages that are not suspect, and width is the batch size. See failures for the terms, and
-// DESIGN.md for the strategy.
+// the next batch of messages that are not suspect. See failureTracker for the terms, and DESIGN.md for the strategy.
 //
-// After a successful call, a "doubtful" attempt, which is a probe or a retry, goes first if it is due. It contains a
-// single message, so its failure causes no other message to be sent twice. After a failed call, messages that are
-// likely to succeed go first.
+// After a successful call, a probe or a retry goes first if it is due. It contains a single message, so its failure
+// causes no other message to be sent twice. After a failed call, messages that are likely to succeed go first.
 func (f *failures) schedule(q *queue, healthy []*entry, width int, now time.Time) (next attempt, wait time.Duration) {
 	likely := f.likely(q, width)
 	if len(likely.batch) == 0 {
@@ -52,7 +50,7 @@ func (f *failures) likely(q *queue, width int) attempt {
 	return attempt{q.batchFrom(best, from, width, f), from}
 }
 
-// candidate holds the due probe or retry that has waited longest, while doubtful searches the topics.
+// candidate holds the due probe or retry that has waited longest, while nextProbeOrRetry searches the topics.
 type candidate struct {
 	attempt
 	// since is the time of the last failure of the candidate's topic (for a probe) or message (for a retry).
@@ -66,11 +64,14 @@ func (c *candidate) offer(e *entry, from source, since time.Time) {
 	}
 }
 
-// doubtful returns the probe or retry to make now. If none is due, wait is the time until the next one is. Probes and
-// retries take turns, so that neither starves the other. busy is true if other messages are ready to be sent.
+// nextProbeOrRetry returns the probe or retry to make now. If none is due, wait is the time until the next probe or
+// retry. Probes and retries take turns, so that neither starves the other. othersReady is true if other messages are
+// ready to be sent.
 func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, wait time.Duration) {
 	var probe, again candidate
 	wait = longestPause
+	// isDue reports whether a pause with the given remaining time is over. If it is not over, isDue also lowers wait to
+	// that time.
 	isDue := func(left time.Duration) bool {
 		if left > 0 {
 			wait = min(wait, left)
@@ -99,8 +100,9 @@ func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, w
 	return probe.attempt, wait
 }
 
-// mustYield reports whether a failing topic must pause until t.yield, because there is evidence that other messages
-// work. Calls of Send do not overlap, so a topic whose calls are slow to fail would otherwise delay those messages.
+// mustYield reports whether a failing topic must pause until t.yieldUntil, because there is evidence that other
+// messages work. Calls of Send do not overlap, so a topic whose calls are slow to fail would otherwise delay those
+// messages.
 func (f *failures) mustYield(t *topicFailures, busy bool) bool {
 	return t.isolated || t.times > 1 && f.sent > t.sent || busy && t.messages > 1
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// noRows is the value that newest returns for an empty table.
+// noRows is the value that maxRowID returns for an empty table.
 const noRows = math.MinInt64
 
 // newest returns the highest row ID in the outbox table, or noRows.
@@ -90,10 +90,10 @@ func (o *Outbox) withIDs(ids []int64) (condition string, args []any) {
 // read loads the content of the messages in batch. It returns the messages that are still waiting, and their entries.
 //
 // A message is omitted if it was rolled back, sent or set aside after the snapshot, or if a proxy served the snapshot
-// from a lagging replica. A lagging replica may also have lacked undo records, so read checks for undo records again,
-// on the primary.
+// from a lagging replica. A lagging replica may also have lacked undo records, so readMessages checks for undo records
+// again, on the primary.
 //
-// If a message cannot be decoded, read returns only that message, with errUnreadable.
+// If a message cannot be decoded, readMessages returns only that message, with errUnreadable.
 func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, found []*entry, err error) {
 	type row struct {
 		Message
@@ -149,8 +149,8 @@ type rowID struct {
 	message string
 }
 
-// change runs an UPDATE or DELETE on the given rows, and returns how many rows it affected. The statement must end in
-// WHERE or AND, and change appends the condition that selects the rows.
+// execOnRows runs an UPDATE or DELETE on the given rows, and returns how many rows it affected. The statement must end
+// in WHERE or AND, and execOnRows appends the condition that selects the rows.
 func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows []rowID) (affected int64, err error) {
 	for size := perStatement; len(rows) > 0; {
 		some := rows[:min(size, len(rows))]
@@ -186,8 +186,7 @@ var errUnreadable = errors.New("the message cannot be read")
 // columns lists the columns that make up a Message, in the order in which Message.scan reads them.
 const columns = "message_id, xid, topic, ordering_key, headers, body, created"
 
-// scan fills m from a row that ends with the columns in the constant columns. Any preceding columns are scanned into
-// before.
+// scan fills m from a row that ends with messageColumns. Any preceding columns are scanned into before.
 func (m *Message) scan(scan func(...any) error, before ...any) error {
 	var headers string
 	var created int64

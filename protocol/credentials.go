@@ -16,6 +16,7 @@ var (
 	namedCredentials = regexp.MustCompile(`(?i)\b(user|username|password)\s*=\s*('(?:[^'\\]|\\.)*'|[^\s&;]*)`)
 )
 
+// credentialMask replaces a user name or a password.
 const hidden = "***"
 
 // HideCredentials replaces user names and passwords with "***" in a resource ID, or in a comma-separated list of
@@ -26,7 +27,7 @@ func HideCredentials(ids string) string {
 		return ids
 	}
 	if !strings.Contains(ids, "@") && !namedCredentials.MatchString(ids) {
-		// a fast path for common IDs such as "…?currentSchema=shop"
+		// This is a fast path for common IDs such as "…?currentSchema=shop".
 		return ids
 	}
 	list := strings.Split(ids, ",")
@@ -36,6 +37,7 @@ func HideCredentials(ids string) string {
 	return strings.Join(list, ",")
 }
 
+// hideCredentialsInID is HideCredentials for a single resource ID.
 func hideCredentials(id string) string {
 	start := urlStart.FindString(id)
 	rest := namedCredentials.ReplaceAllString(id[len(start):], "$1="+hidden)

@@ -210,6 +210,7 @@ var exceptionCodeNames = map[ExceptionCode]string{
 // String returns Seata's name for the value, or its number if it is unknown.
 func (v ExceptionCode) String() string { return nameOf(exceptionCodeNames, v) }
 
+// nameOf returns the name of an enumeration value, or its number if names has no entry for it.
 func nameOf[T interface {
 	comparable
 	~int8 | ~uint8 | ~int16

@@ -149,6 +149,7 @@ type TxResult struct {
 	Exception ExceptionCode
 }
 
+// head gives access to the TxResult of any response that embeds it.
 func (r *TxResult) head() *TxResult { return r }
 
 // ResultOf returns the TxResult of a response about a transaction. For any other message it returns false.

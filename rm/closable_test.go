@@ -18,8 +18,8 @@ type closable struct {
 
 func (c *closable) Closed() bool { return c.ended }
 
-// A database that was closed may be opened again in the same process, and takes
-// the orders from then on.
+// A database that was closed may be opened again in the same process. The new resource then receives the phase-two
+// requests.
 func TestAClosedResourceMakesRoom(t *testing.T) {
 	m := rm.NewManager(slog.New(slog.DiscardHandler))
 	old := &closable{resource: resource{id: "a", kind: protocol.TypeAT}}

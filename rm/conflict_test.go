@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// A lock conflict says what the coordinator has told, and no more.
+// The text of a lock conflict includes only the details that the coordinator has reported.
 func TestLockConflictSaysWhatIsKnown(t *testing.T) {
 	t.Parallel()
 	for want, conflict := range map[string]rm.LockConflict{

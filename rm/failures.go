@@ -26,7 +26,7 @@ const (
 // in the backlog metrics.
 type attempt struct {
 	failures *backlog.Failures
-	phase    string
+	phase    string // "commit" or "rollback"
 	xid      string
 	branch   int64
 	// resource is the resource ID with its credentials hidden, so that it is safe to log.

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// observed is a Manager with one resource, and its log.
+// observed holds a Manager, its only resource, and its captured log.
 type observed struct {
 	*rm.Manager
 	resource
@@ -45,7 +45,7 @@ func (o *observed) commit(branch int) {
 
 func (o *observed) lines() int { return strings.Count(o.logged.String(), "\n") }
 
-// failing returns what the gauges say of a resource.
+// failing returns the sample of the phase-two backlog metrics for a resource.
 func failing(resource string) backlog.Sample {
 	for _, s := range backlog.Collect(context.Background()) {
 		if s.Kind == backlog.PhaseTwo && s.Resource == resource {
@@ -124,7 +124,7 @@ func TestARunningSagaIsNotFailing(t *testing.T) {
 		o.commit(1)
 		require.Zero(t, failing("sagas"))
 		o.answer = func(rm.Branch) (protocol.BranchStatus, error) {
-			time.Sleep(time.Minute) // its steps run inside the request
+			time.Sleep(time.Minute) // a saga's steps run inside the request
 			return protocol.BranchPhaseTwoCommitted, nil
 		}
 		o.commit(1)
@@ -137,7 +137,8 @@ func TestARunningSagaIsNotFailing(t *testing.T) {
 	})
 }
 
-// The coordinator does not retry these, so each line is the only one about its branch.
+// The coordinator does not retry a final failure, so its log line is the only record of that branch and must not be
+// summarized.
 func TestEveryFinalFailureIsLogged(t *testing.T) {
 	o := observe(t, protocol.TypeTCC, "final")
 	o.answers(protocol.BranchPhaseTwoCommitFailedUnretryable, errors.New("no such booking"))

@@ -84,9 +84,9 @@ func (m *Manager) IDs() []string {
 	return slices.Compact(ids)
 }
 
-// Left calls tell if no open resource has the ID that o names, for example because the resource was closed or removed.
-// The client uses tell to withdraw the resource from the coordinator. Add is blocked while tell runs, so the withdrawal
-// is sent before the next registration of that ID.
+// Left calls withdraw if no open resource has the ID that o names, for example because the resource was closed or
+// removed. The client uses that callback to withdraw the resource from the coordinator. Add is blocked while withdraw
+// runs, so the withdrawal is sent before the next registration of that ID.
 func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

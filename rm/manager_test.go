@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// resource answers phase two as told.
+// resource is a fake Resource whose phase two calls the function answer.
 type resource struct {
 	id     string
 	kind   protocol.BranchType
@@ -135,15 +135,15 @@ func TestUndoLogDelete(t *testing.T) {
 	assert.Contains(t, log.String(), "ouch")
 	log.Reset()
 	require.NoError(t, m.Add(&resource{id: "action", kind: protocol.TypeTCC}))
-	for _, id := range []string{"action", "of-another-process"} { // a Java coordinator does not mind
+	for _, id := range []string{"action", "of-another-process"} { // a Java coordinator also sends the request for these resources
 		assert.Nil(t, m.Handle(t.Context(), &protocol.UndoLogDelete{Type: protocol.TypeAT, ResourceID: id, SaveDays: 7}))
 	}
 	assert.Empty(t, log.String())
 	assert.Nil(t, m.Handle(t.Context(), &protocol.Heartbeat{}))
 }
 
-// TestASagaMayComeBack: an order to go forward may end in compensation, and the
-// reverse; the coordinator is told so.
+// For a saga, a commit request may end in compensation, and a rollback request may end in success. The response must
+// report the saga's actual status to the coordinator.
 func TestASagaMayComeBack(t *testing.T) {
 	for _, c := range []struct {
 		rollback bool

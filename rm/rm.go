@@ -14,8 +14,8 @@
 //		XID: xid.FromContext(ctx), Type: resource.BranchType(), ResourceID: resource.ID(),
 //	})
 //
-// Phase-two requests may be repeated, and may reach another process than the one that did the branch's work. So Commit
-// and Rollback must be idempotent, and must not depend on that process's memory.
+// Phase-two requests may be repeated, and may reach a process that did not do the branch's work. So Commit and Rollback
+// must be idempotent, and must not depend on the memory of the process that ran phase one.
 package rm
 
 import (

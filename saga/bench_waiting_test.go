@@ -21,8 +21,8 @@ import (
 
 var waitingSagas = flag.Int("waiting", 100_000, "how many sagas BenchmarkWaitingSagas starts")
 
-// BenchmarkWaitingSagas measures how fast a replica takes over the waiting sagas of a dead one, and what they cost it
-// afterwards. Neither involves a coordinator. The processor time does not include the database.
+// BenchmarkWaitingSagas measures how fast a replica takes over the waiting sagas of a dead replica, and how much CPU
+// time and memory they use afterwards. No coordinator is involved. The CPU time does not include the database.
 func BenchmarkWaitingSagas(b *testing.B) {
 	b.Run("PostgreSQL", func(b *testing.B) { benchmarkWaiting(b, "pgx", testenv.PostgreSQL(b)) })
 	b.Run("MariaDB", func(b *testing.B) { benchmarkWaiting(b, "mysql", testenv.MariaDB(b)) })
@@ -73,7 +73,7 @@ func benchmarkWaiting(b *testing.B, driver, dsn string) {
 		return err == nil && waits == *waitingSagas
 	}, time.Hour, time.Second)
 	kill()
-	time.Sleep(lease) // until it has expired
+	time.Sleep(lease) // wait until the lease has expired
 
 	second, kill := open("second")
 	defer kill()
@@ -83,7 +83,7 @@ func benchmarkWaiting(b *testing.B, driver, dsn string) {
 	require.Equal(b, *waitingSagas, recovered)
 	b.ReportMetric(float64(recovered)/time.Since(began).Seconds(), "takeovers/s")
 
-	time.Sleep(lease) // for the reads with which the sagas begin to wait
+	time.Sleep(lease) // let the sagas finish the reads with which they begin to wait
 	runtime.GC()
 	const idle = 125 * time.Second // Go collects garbage every two minutes, and scans each saga's stacks
 	before := processorTime(b)

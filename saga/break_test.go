@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Code of the application that panics, or ends its goroutine, is an error of the
-// call: the saga ends, and so does whoever waits for it.
+// If application code panics or ends its goroutine, the call fails with an error. The saga must still end, and Start
+// must return.
 func TestApplicationsCodeThatBreaksOff(t *testing.T) {
 	const scripted = `{"Name": "one", "StartState": "A", "States": {"A": {"Type": "ScriptTask", "ScriptType": "own", "ScriptContent": "x"}}}`
 	for _, c := range []struct {
@@ -54,7 +54,7 @@ type panicking struct{}
 
 func (panicking) MarshalJSON() ([]byte, error) { panic("oh") }
 
-// Machines that run each other without end are stopped.
+// State machines that call each other in an endless recursion must be stopped.
 func TestMachinesThatRunEachOther(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory()})
 	for _, pair := range [][2]string{{"a", "b"}, {"b", "a"}} {
@@ -67,7 +67,7 @@ func TestMachinesThatRunEachOther(t *testing.T) {
 	assert.Equal(t, machine.Unknown, s.Status)
 }
 
-// A time-out ends a circle of scripts, too.
+// The saga's timeout must also end an endless loop of script states.
 func TestCircleOfScripts(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Timeout: 50 * time.Millisecond})
 	define(t, e, `{"Name": "circle", "StartState": "A", "States": {
@@ -83,7 +83,7 @@ func TestCircleOfScripts(t *testing.T) {
 	assert.True(t, s.Failure.Expired)
 }
 
-// deaf is a store whose first write is made, but not answered for.
+// lostReplyStore is a store that performs its first write, but loses the reply.
 type deaf struct {
 	sagalog.Store
 	lost bool
@@ -98,8 +98,8 @@ func (d *deaf) Write(ctx context.Context, b *machine.Batch) error {
 	return err
 }
 
-// A saga whose first write went unanswered has begun all the same: it is not left
-// in the log with nobody to drive it.
+// If the reply to a saga's first write is lost, the saga has still begun. The engine must run it, and not leave it
+// abandoned in the log.
 func TestUnansweredStart(t *testing.T) {
 	for name, store := range stores(t) {
 		t.Run(name, func(t *testing.T) {
@@ -117,10 +117,9 @@ func TestUnansweredStart(t *testing.T) {
 	}
 }
 
-// A service that was not reached in the end may have been reached before: by the
-// attempt before, by the run that is repeated, or by the crashed engine's. And a
-// function of this process was reached, whatever it did not reach itself. Such a run
-// is in doubt, and undone.
+// Even if the last attempt did not reach the service, the service may have been reached earlier: by a previous attempt,
+// by the run that is being repeated, or by an engine that crashed. A function of this process always counts as reached,
+// even if its own connection to another service failed. In all these cases the step is in doubt, and must be undone.
 func TestDoubtStays(t *testing.T) {
 	const order = `{"Name": "one", "StartState": "A", "IsRetryPersistModeUpdate": %v, "States": {
 	  "A": {"Type": "ServiceTask", "ServiceType": "%s", "ServiceName": "s", "ServiceMethod": "do", "CompensateState": "U",

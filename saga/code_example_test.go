@@ -10,14 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Order is what somebody wants to buy.
+// Order describes a customer's purchase.
 type Order struct {
 	Item string `json:"item"`
 	N    int    `json:"n"`
 }
 
-// placeOrder reserves the goods, waits for the payment, and ships them. If nobody pays, the goods go back. If shipping
-// fails, the payment is refunded too.
+// placeOrder reserves the goods, waits for the payment, and ships them. If no payment arrives, the reservation is
+// released. If shipping fails, the payment is refunded too.
 func placeOrder(c *saga.Context, o Order) (parcel string, err error) {
 	_, err = saga.Step(c, "reserve",
 		func(ctx context.Context) (int, error) { fmt.Println("reserve", o.N, o.Item); return o.N, nil },

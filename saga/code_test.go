@@ -12,18 +12,22 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// script is the code of a saga as a text, so that stories and random tests can write
-// it, and change it under a running saga. Its lines, with words after them:
+// script is the code of a saga in text form, so that story tests and random tests can write it, and can change it while
+// the saga is running. Each line is one of these commands:
 //
-//	step NAME      do and undo it; fails, notdone, refuses (while the world does),
-//	               noundo, badundo (while the world refuses), and try: goes on after
-//	               its error
+//	step NAME [OPTION…]   runs a step that has an undo. The options are:
+//	    fails      the step fails
+//	    notdone    the step fails with a NotDone error
+//	    refuses    the step fails while world.refuses is set
+//	    noundo     the step has no undo
+//	    badundo    the undo fails while world.refuses is set
+//	    try        the script continues after the step's error
 //	sleep DURATION, await NAME [DURATION], call FLOW@VERSION
-//	version NAME OLDEST NEWEST … end    what is new
+//	version NAME OLDEST NEWEST … end    encloses the new code
 //	group … branch … end
 //	fail TEXT, halt TEXT, panic TEXT
 //
-// What the saga has seen is its result.
+// The saga's result lists the values that the script has seen.
 type script []line
 
 type line struct {
@@ -69,13 +73,13 @@ func parseBlock(lines []string) (s script, rest []string) {
 	return s, nil
 }
 
-// world is what the steps of scripts act on.
+// world simulates the services that the steps of scripts call, and records the calls.
 type world struct {
 	mu      sync.Mutex
 	calls   []string
 	keys    map[string]map[string]bool
 	refuses bool
-	// ended are calls whose end is in the log; again those that came after that.
+	// ended holds the calls whose results are in the log. again lists the calls that were repeated after that.
 	ended map[string]bool
 	again []string
 	flows map[string]*saga.Flow[string, string]
@@ -93,7 +97,7 @@ func (w *world) called(ctx context.Context, what string) {
 	w.calls = append(w.calls, what)
 	name, _, _ := strings.Cut(what, "(")
 	name = strings.TrimSpace(name)
-	if w.ended[name] && !strings.HasSuffix(name, "x") && !strings.HasSuffix(name, "y") { // which may be of several sagas
+	if w.ended[name] && !strings.HasSuffix(name, "x") && !strings.HasSuffix(name, "y") { // steps x and y may belong to several sagas
 		w.again = append(w.again, name)
 	}
 	call, _ := saga.FromContext(ctx)
@@ -116,7 +120,7 @@ func (w *world) take() []string {
 	return w.calls
 }
 
-// flow makes a script a saga.
+// flow turns a script into a saga, and adds it to w.flows.
 func (w *world) flow(name, version string, s script) *saga.Flow[string, string] {
 	f := saga.Code(name, version, func(c *saga.Context, in string) (string, error) {
 		seen := []string{in}

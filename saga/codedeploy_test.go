@@ -21,7 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// earlierRelease is a Store that drops what earlier releases did not log.
+// earlierRelease is a Store that drops the data that earlier releases did not log.
 type earlierRelease struct{ sagalog.Store }
 
 func (s earlierRelease) Write(ctx context.Context, b *machine.Batch) error {
@@ -54,7 +54,8 @@ func (s earlierRelease) Write(ctx context.Context, b *machine.Batch) error {
 	return s.Store.Write(ctx, &own)
 }
 
-// forBothLogs runs f in a bubble with a log, and a store that writes to it as this release or as an earlier one.
+// forBothLogs runs f twice in a synctest bubble. f gets a log, and a store that writes to that log: first as this
+// release does, and then as an earlier release did.
 func forBothLogs(t *testing.T, name string, f func(t *testing.T, log, writer sagalog.Store)) {
 	t.Run(name+"/present", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) { log := sagalog.NewMemory(); f(t, log, log) })
@@ -69,7 +70,7 @@ type charged struct {
 	Amount int
 }
 
-// build is one deploy of a saga that gets a value, waits for the signal "cancel", fails, and refunds the value.
+// build is one deployment of a saga that gets a value, waits for the signal "cancel", fails, and refunds the value.
 type build struct {
 	*saga.Engine
 	start   func() (id string)
@@ -77,7 +78,8 @@ type build struct {
 	logged  bytes.Buffer
 }
 
-// deploy opens a build that reads its value as a T. source says which logged value that is.
+// deploy opens a build that decodes its value as a T. source says where the value is logged, such as "input" or
+// "signal".
 func deploy[T any](t *testing.T, store sagalog.Store, source string, value T) *build {
 	b := new(build)
 	b.Engine = openEngine(t, saga.Config{Store: store, Logger: slog.New(slog.NewTextHandler(&b.logged, nil))})
@@ -136,7 +138,7 @@ func starter[In any](t *testing.T, e *saga.Engine, in In, fn func(*saga.Context,
 	}
 }
 
-// leaveWaiting starts a saga that charges 70, and closes its engine. payload is that of its signal.
+// leaveWaiting starts a saga that charges 70, and closes its engine. payload is the value of the signal "paid".
 func leaveWaiting(t *testing.T, store sagalog.Store, source string, payload any) (id string) {
 	b := deploy(t, store, source, charged{"a", 70})
 	id = b.start()
@@ -152,7 +154,8 @@ func leaveWaiting(t *testing.T, store sagalog.Store, source string, payload any)
 	return id
 }
 
-// resume returns the error with which the build stops the saga, having checked that Replay predicts it.
+// resume recovers the saga and returns the error with which the build stops it. It also checks that Replay predicts
+// that error.
 func (b *build) resume(t *testing.T, id string) error {
 	before, err := b.Get(t.Context(), id)
 	require.NoError(t, err)
@@ -180,7 +183,7 @@ func TestARenamedFieldStopsTheSaga(t *testing.T) {
 	for _, source := range valueSources {
 		forBothLogs(t, source, func(t *testing.T, log, writer sagalog.Store) {
 			id := leaveWaiting(t, writer, source, charged{"a", 70})
-			if writer != log && strings.HasSuffix(source, "signal") { // the log lacks the type, so only Replay objects
+			if writer != log && strings.HasSuffix(source, "signal") { // the log lacks the signal's type, so only Replay reports the change
 				_, err := deploy(t, log, source, renamed{}).Replay(t.Context())
 				require.ErrorIs(t, err, saga.ErrChanged)
 				assert.Regexp(t, `"Amount".*"Cents"`, err.Error())
@@ -200,7 +203,7 @@ func TestARenamedFieldStopsTheSaga(t *testing.T) {
 	}
 }
 
-// audited writes a member that it does not read back.
+// audited encodes a JSON member that it does not decode again.
 type audited struct {
 	Amount int    `json:",omitempty"`
 	Note   string `json:",omitempty"`

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// TestSignalOfAnotherProcess: one that shares the log, and does not have the code.
+// TestSignalOfAnotherProcess sends a signal from a process that shares the log, but does not have the saga's code.
 func TestSignalOfAnotherProcess(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "saga.db")
 	e := openEngine(t, saga.Config{Store: openSQLite(t, path, "one")})
@@ -38,7 +38,7 @@ func TestSignalOfAnotherProcess(t *testing.T) {
 	assert.ErrorIs(t, other.Signal(t.Context(), "nobody", "n", 1, saga.SignalOptions{}), sagalog.ErrNotFound)
 }
 
-// TestTimeoutUndoesCode: also while it waits.
+// TestTimeoutUndoesCode checks that the timeout undoes a saga in code, even while the saga waits for a signal.
 func TestTimeoutUndoesCode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := openEngine(t, saga.Config{Store: sagalog.NewMemory()})
@@ -62,7 +62,8 @@ func TestTimeoutUndoesCode(t *testing.T) {
 	})
 }
 
-// TestCloseParksWhatWaits: it is no error, and an engine on the same log goes on.
+// TestCloseParksWhatWaits checks that Close stops a waiting saga without an error, and that another engine on the same
+// log continues the saga.
 func TestCloseParksWhatWaits(t *testing.T) {
 	store := sagalog.NewMemory()
 	flow := saga.Code("wait", "1", func(c *saga.Context, in string) (string, error) {
@@ -92,7 +93,8 @@ func TestCloseParksWhatWaits(t *testing.T) {
 	assert.Equal(t, "ab", got)
 }
 
-// TestMisuseOfCode is told, not guessed at.
+// TestMisuseOfCode checks that misuse of the API is reported as an error, and that the engine does not guess the
+// intent.
 func TestMisuseOfCode(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
 	nothing := func(context.Context) (int, error) { return 0, nil }
@@ -133,7 +135,7 @@ func TestMisuseOfCode(t *testing.T) {
 	assert.ErrorContains(t, err, "Flow.Start")
 }
 
-// TestAnUnwaitedGroup is waited for when the function returns.
+// TestAnUnwaitedGroup checks that the engine waits for a group if the saga's function returns without calling Wait.
 func TestAnUnwaitedGroup(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory()})
 	errLate := errors.New("late")
@@ -160,7 +162,8 @@ func TestAnUnwaitedGroup(t *testing.T) {
 	assert.Equal(t, 1, got)
 }
 
-// TestUndoReachesASagaInASaga that waits: it is undone first, then the outer one.
+// TestUndoReachesASagaInASaga undoes a saga whose nested saga is waiting. The nested saga must be undone first, and
+// then the outer saga.
 func TestUndoReachesASagaInASaga(t *testing.T) {
 	store := sagalog.NewMemory()
 	e := openEngine(t, saga.Config{Store: store})
@@ -190,7 +193,8 @@ func TestUndoReachesASagaInASaga(t *testing.T) {
 	assert.Equal(t, []string{"a", "x", "undo x(X)", "undo a(A)"}, w.take())
 }
 
-// Who wants to go on with a saga, or to undo it, hears that its code has changed, and not only that it seems to run.
+// A caller that tries to continue or undo a saga must be told that the saga's code has changed, and not only that the
+// saga seems to be running.
 func TestChangedCodeIsNamedToWhoActs(t *testing.T) {
 	store := sagalog.NewMemory()
 	open := func(step string) (*saga.Engine, *saga.Flow[int, int]) {
@@ -224,7 +228,8 @@ func TestChangedCodeIsNamedToWhoActs(t *testing.T) {
 	}
 }
 
-// TestWhyASagaInASagaCannotBeUndone: the outer one tells it, since nobody asks for the inner.
+// TestWhyASagaInASagaCannotBeUndone checks that the outer saga's error explains why a nested saga could not be undone,
+// because callers look only at the outer saga.
 func TestWhyASagaInASagaCannotBeUndone(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory()})
 	inner := saga.Code("gift", "1", func(c *saga.Context, _ int) (int, error) {
@@ -239,7 +244,8 @@ func TestWhyASagaInASagaCannotBeUndone(t *testing.T) {
 	assert.ErrorContains(t, err, "wrap could not be undone: no paper")
 }
 
-// doubling is a Store that writes each version twice, as format 1 has it where two branches have asked for it at once.
+// doubling is a Store that writes each version row twice, as log format 1 does if two branches ask for the version at
+// once.
 type doubling struct{ sagalog.Store }
 
 func (s doubling) Write(ctx context.Context, b *machine.Batch) error {

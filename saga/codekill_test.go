@@ -23,8 +23,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// mortal is a Store of a process that dies before or after its n-th write: from then
-// on it does nothing. It notes which calls have their end in the log.
+// mortal is the Store of a process that dies at a chosen crash point, which is before or after one of its writes. After
+// that, the store does nothing. It also records which calls have their results in the log.
 type mortal struct {
 	sagalog.Store
 	world *world
@@ -33,7 +33,7 @@ type mortal struct {
 	dead  bool
 }
 
-// die tells whether the process is dead at one more point.
+// passCrashPoint counts one more crash point, and reports whether the process is now dead.
 func (m *mortal) die() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -72,7 +72,7 @@ func (m *mortal) Write(ctx context.Context, b *machine.Batch) error {
 	return nil
 }
 
-// writer draws scripts whose steps have different names.
+// scriptGenerator draws random scripts whose steps have distinct names.
 type writer struct {
 	t             *rapid.T
 	steps, awaits int
@@ -94,7 +94,7 @@ func (w *writer) script(depth int) (lines []string) {
 			lines = append(lines, fmt.Sprintf("await w%d", w.awaits))
 		case "version":
 			w.steps++
-			change := rapid.SampledFrom([]int{0, w.steps}).Draw(w.t, "change") // 0 is asked for in many places
+			change := rapid.SampledFrom([]int{0, w.steps}).Draw(w.t, "change") // change 0 may occur in many places of one script
 			lines = append(lines, fmt.Sprintf("version v%d 0 1", change), fmt.Sprintf("step s%d", w.steps), "end")
 		case "fail":
 			return append(lines, "fail at the end")
@@ -114,7 +114,7 @@ func (w *writer) script(depth int) (lines []string) {
 	return lines
 }
 
-// ordeal is one saga through deaths.
+// crashScenario runs one saga through a series of process crashes.
 type ordeal struct {
 	*rapid.T
 	script string
@@ -125,8 +125,8 @@ type ordeal struct {
 	deaths int
 }
 
-// live opens an engine that dies after so many points, and takes the saga as far as
-// it comes.
+// runUntilCrash opens an engine that dies after the given number of crash points, and runs the saga until it ends or
+// the engine dies.
 func (o *ordeal) live(points int) {
 	ctx := context.Background()
 	store := &mortal{Store: o.store, world: o.world, left: points}
@@ -165,7 +165,7 @@ func (o *ordeal) live(points int) {
 			require.NoError(o, err)
 		}
 	}
-	if store.isDead() { // perhaps by a signal, which the saga would wait for
+	if store.isDead() { // it may have died while it stored a signal, and the saga would wait for that signal for ever
 		return
 	}
 	s, err = e.Wait(ctx, s.ID)
@@ -176,13 +176,14 @@ func (o *ordeal) live(points int) {
 	o.ended = s
 }
 
-// TestKilledAtEveryWriteOfCode: whatever a saga does, and at whichever write its
-// process dies, before or after it, and that of its recovery, too: it ends as without
-// a death, each step is called at least once and never after its end is in the log,
-// always with the same key, and what was done is undone in the reverse order of the
-// log.
+// TestKilledAtEveryWriteOfCode kills the process of a random saga before and after each write, and also kills the
+// process that recovers it. It checks that:
+//
+//   - The saga ends in the same way as without a crash.
+//   - Each step is called at least once, always with the same key, and never after its result is in the log.
+//   - The steps are undone in the reverse order of the log.
 func TestKilledAtEveryWriteOfCode(t *testing.T) {
-	fewer(t, 25) // scripts, each of which is run once for every write that it makes
+	fewer(t, 25) // the number of scripts; each script runs once for every write that it makes
 	rapid.Check(t, func(t *rapid.T) {
 		w := &writer{t: t}
 		script := strings.Join(w.script(2), "\n")
@@ -200,7 +201,7 @@ func TestKilledAtEveryWriteOfCode(t *testing.T) {
 		want := through()
 		for point := 1; ; point++ {
 			got := through(point, 1+point/2)
-			if !strings.Contains(script, "notdone") { // which a step cannot say of the call that a death interrupted
+			if !strings.Contains(script, "notdone") { // NotDone has no effect on a call that is repeated after a crash
 				require.Equal(t, want.end(), got.end(), "killed at %d", point)
 				require.Equal(t, want.steps(), got.steps(), "killed at %d", point)
 			}
@@ -211,7 +212,7 @@ func TestKilledAtEveryWriteOfCode(t *testing.T) {
 	})
 }
 
-// fewer has rapid draw so many examples where the command line does not say how many.
+// limitRapidChecks sets the number of examples that rapid draws, unless the command line has set it.
 func fewer(t *testing.T, checks int) {
 	t.Helper()
 	const name = "rapid.checks"
@@ -226,7 +227,7 @@ func fewer(t *testing.T, checks int) {
 	t.Cleanup(func() { require.NoError(t, f.Value.Set(before)) })
 }
 
-// end is how the saga ended; branches see things in any order.
+// outcome describes how the saga ended. It sorts the words of the result, because branches may run in any order.
 func (o *ordeal) end() string {
 	out, _ := o.ended.Variables["out"].(string)
 	words := strings.Fields(strings.NewReplacer(`"`, " ", "(", " ", ")", " ").Replace(out))
@@ -238,11 +239,11 @@ func (o *ordeal) end() string {
 	return fmt.Sprintf("%s/%s %v %s", o.ended.Status, o.ended.Compensation, words, message)
 }
 
-// steps are the runs that the log has, and how they ended.
+// steps returns the rows of the saga's log with their statuses, sorted.
 func (o *ordeal) steps() []string {
 	var all []string
 	for _, r := range o.ended.States {
-		if history.Kind(r.Type) == history.Signal { // one may come after the end
+		if history.Kind(r.Type) == history.Signal { // a signal may arrive after the saga's end
 			continue
 		}
 		all = append(all, fmt.Sprintf("%s %s %s %s", r.Type, r.ServiceMethod, r.Name, r.Status))
@@ -254,7 +255,7 @@ func (o *ordeal) steps() []string {
 func (o *ordeal) check() {
 	require.False(o, o.ended.Running)
 	require.Empty(o, o.world.again, "steps that were called after their end was in the log")
-	var first []string // calls, each once
+	var first []string // the calls, without repetitions
 	count := map[string]int{}
 	for _, call := range o.world.calls {
 		name, _, _ := strings.Cut(call, "(")
@@ -311,7 +312,7 @@ func (o *ordeal) check() {
 	require.Equal(o, wantCalls, calls)
 }
 
-// openCode makes the engine of a saga in code whose steps write to a file.
+// openCode opens an engine with a saga in code, whose steps append their names and keys to the file journal.
 func openCode(ctx context.Context, store sagalog.Store, journal string, before func()) (*saga.Engine, *saga.Flow[string, string], error) {
 	e, err := saga.Open(ctx, saga.Config{Store: store})
 	if err != nil {
@@ -361,7 +362,7 @@ func openCode(ctx context.Context, store sagalog.Store, journal string, before f
 	return e, trip, e.Register(ctx, hotel, trip)
 }
 
-// codeVictim is the process that kills itself in the middle of a saga in code.
+// codeVictim is the main function of a child process that kills itself in the middle of a saga in code.
 func codeVictim(part []string) {
 	ctx := context.Background()
 	steps, err := strconv.Atoi(part[3])
@@ -378,7 +379,7 @@ func codeVictim(part []string) {
 	os.Exit(0)
 }
 
-// finishTrip recovers or starts the one saga and waits for its end.
+// finishTrip recovers or starts the test's only saga, and waits for it to end.
 func finishTrip(ctx context.Context, e *saga.Engine, trip *saga.Flow[string, string]) error {
 	if _, err := e.Recover(ctx); err != nil {
 		return err
@@ -402,8 +403,8 @@ func finishTrip(ctx context.Context, e *saga.Engine, trip *saga.Flow[string, str
 	return err
 }
 
-// TestCodeIsKilledForReal kills the process of a saga in code with SIGKILL, and that
-// of its recovery, with the log on SQLite.
+// TestCodeIsKilledForReal uses SIGKILL to kill the process that runs a saga in code, and then the process that recovers
+// it. The log is on SQLite.
 func TestCodeIsKilledForReal(t *testing.T) {
 	t.Parallel()
 	step := 1

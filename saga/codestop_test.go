@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// refusing is a Store that fails for good at the batches that its function names, as if the engine had lost its sagas.
+// refusing is a Store that permanently fails the batches that its function refuses selects, as if the engine had lost
+// its sagas.
 type refusing struct {
 	sagalog.Store
 	refuses func(*machine.Batch) bool
@@ -31,9 +32,10 @@ func (s refusing) Write(ctx context.Context, b *machine.Batch) error {
 	return s.Store.Write(ctx, b)
 }
 
-// A coordinator that hears of an end forgets the transaction, so it must hear only of one that the log has.
+// The coordinator forgets a transaction once it is told that the saga has ended. So the engine must report an end only
+// if that end is in the log.
 func TestAnOrderWhoseRunStopsIsNotReportedAsDone(t *testing.T) {
-	// Each saga halts, as its only step fails the first time.
+	// Each saga halts, because its only step fails on the first call.
 	engines := map[string]func(t *testing.T, e *saga.Engine, do func() error) (id string){
 		"states": func(t *testing.T, e *saga.Engine, do func() error) string {
 			require.NoError(t, e.Func("s", "do", func(int) error { return do() }))
@@ -103,7 +105,7 @@ func TestAnUndoThatStopsHasNotSucceeded(t *testing.T) {
 	assert.Equal(t, machine.Running, got.Compensation)
 }
 
-// besideAWait returns a saga that makes a step while a nested saga waits for a signal that never comes.
+// besideAWait returns a saga that runs a step while a nested saga waits for a signal that never arrives.
 func besideAWait(t *testing.T, e *saga.Engine, do func(context.Context) (int, error)) *saga.Flow[int, int] {
 	inner := saga.Code("inner", "1", func(c *saga.Context, _ int) (int, error) { return saga.Await[int](c, "never", 0) })
 	outer := saga.Code("outer", "1", func(c *saga.Context, _ int) (int, error) {
@@ -148,7 +150,7 @@ func TestCloseWaitsForAStepBesideANestedSagaThatIsParked(t *testing.T) {
 	})
 }
 
-// hanging is a Store whose database does not answer the search for signals.
+// hanging is a Store whose database never responds to the query for signals.
 type hanging struct{ sagalog.Store }
 
 func (hanging) Signals(ctx context.Context, _ []string) ([]*machine.Row, error) {

@@ -22,17 +22,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// codeteller runs the stories of testdata/code:
+// codeteller runs the stories in testdata/code. A story consists of these commands:
 //
-//	code F@V        the script of a saga, from the next start of the engine on
-//	engine          stop the engine where it is and open another on its log
-//	start F@V       begin a saga and wait until it has ended; with waiting until it
-//	                waits for a signal, with so many rows= and calls=
-//	signal NAME=X   give it a signal, once for each key=
-//	mend            the world refuses no more
-//	recover, forward, compensate, wait, get
+//	code F@V        defines a saga's script, which takes effect at the next engine command
+//	engine          stops the engine immediately, and opens another engine on the same log
+//	start F@V       starts a saga and waits until it has ended; with the argument waiting,
+//	                only until it waits for a signal and has the given rows= and calls=
+//	signal NAME=X   sends the saga a signal, which is delivered once for each key=
+//	mend            makes the world stop refusing calls
+//	recover, forward, compensate, wait, get    call the engine's method of that name
 //
-// Every store must give the same answers, as in TestStories.
+// Every store must produce the same output, as in TestStories.
 type codeteller struct {
 	t      *testing.T
 	store  sagalog.Store
@@ -58,12 +58,12 @@ func TestCodeStories(t *testing.T) {
 	})
 }
 
-// stop ends an engine where it is.
+// stop closes an engine immediately, without waiting for its sagas.
 func stop(t *testing.T, e *saga.Engine) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_ = e.Close(ctx) // an error says that some were stopped
+	_ = e.Close(ctx) // an error only means that running sagas were stopped
 }
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
@@ -149,8 +149,8 @@ func (s *codeteller) tell(t *testing.T, d *datadriven.TestData) string {
 	return s.show(err)
 }
 
-// untilWaiting waits until the log has so many rows, and nothing is under way but
-// waits for a signal or a time, and as many steps have been called.
+// untilWaiting waits until the saga has the numbers of log rows and step calls that the command names, and is only
+// waiting for signals or timers.
 func (s *codeteller) untilWaiting(d *datadriven.TestData) {
 	var rows, calls int
 	d.MaybeScanArgs(s.t, "rows", &rows)
@@ -186,7 +186,7 @@ func (s *codeteller) errors(err error) string {
 func (s *codeteller) show(err error) string {
 	var b strings.Builder
 	calls := s.world.take()
-	if s.sorted { // those at the same time come in any order
+	if s.sorted { // concurrent calls arrive in any order
 		slices.Sort(calls)
 	}
 	for _, call := range calls {

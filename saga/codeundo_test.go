@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// TestAnUndoIsRepeatedWhereStepsWereUnderWay: their ends are in the log, and so the function goes further when it is run again than it
-// had come when the order to undo came.
+// TestAnUndoIsRepeatedWhereStepsWereUnderWay retries an undo that was requested while steps were in flight. The results
+// of these steps are in the log, so the replay gets further in the function than the original run did.
 func TestAnUndoIsRepeatedWhereStepsWereUnderWay(t *testing.T) {
 	for name, next := range map[string]func(c *saga.Context) error{
 		"another step": func(c *saga.Context) error {
@@ -38,7 +38,7 @@ func TestAnUndoIsRepeatedWhereStepsWereUnderWay(t *testing.T) {
 					g.Go(func(c *saga.Context) error {
 						_, err := saga.Step(c, step, func(ctx context.Context) (int, error) {
 							began <- struct{}{}
-							<-ctx.Done() // the order to undo
+							<-ctx.Done() // wait for the request to undo the saga
 							return 1, nil
 						}, func(context.Context, int) error {
 							if refuses {
@@ -69,8 +69,9 @@ func TestAnUndoIsRepeatedWhereStepsWereUnderWay(t *testing.T) {
 	}
 }
 
-// TestAHaltedSagaThatCannotGoOnCanBeUndone: its function has done a step because another had failed, and would not do it if that one
-// were repeated.
+// TestAHaltedSagaThatCannotGoOnCanBeUndone uses a function that runs a second step because its first step has failed.
+// The saga cannot continue, because a successful retry of the first step would skip the second. It must still be
+// possible to undo it.
 func TestAHaltedSagaThatCannotGoOnCanBeUndone(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
 	undone := 0
@@ -106,7 +107,7 @@ func TestAHaltedSagaThatCannotGoOnCanBeUndone(t *testing.T) {
 	}
 }
 
-// fussy is a Store that does not take the parameters of sagas in sagas.
+// fussy is a Store that rejects the start parameters of nested sagas.
 type fussy struct{ sagalog.Store }
 
 func (s fussy) Write(ctx context.Context, b *machine.Batch) error {
@@ -116,7 +117,8 @@ func (s fussy) Write(ctx context.Context, b *machine.Batch) error {
 	return s.Store.Write(ctx, b)
 }
 
-// TestASagaInASagaWhoseInputIsNotTaken has not begun: the outer one hears of it, and is undone.
+// TestASagaInASagaWhoseInputIsNotTaken checks that a nested saga does not begin if the log rejects its input. The outer
+// saga gets the error, and is undone.
 func TestASagaInASagaWhoseInputIsNotTaken(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: fussy{sagalog.NewMemory()}, Logger: quiet()})
 	undone := 0
@@ -136,7 +138,8 @@ func TestASagaInASagaWhoseInputIsNotTaken(t *testing.T) {
 	assert.Equal(t, 1, undone)
 }
 
-// TestNothingIsUndoneWhileItIsUnderWay: a function that panics, or ends its goroutine, has not waited for the branches of its groups.
+// TestNothingIsUndoneWhileItIsUnderWay uses a function that panics or ends its goroutine, and so does not wait for the
+// branches of its group. The engine must wait for a step in flight before it undoes that step.
 func TestNothingIsUndoneWhileItIsUnderWay(t *testing.T) {
 	for name, breaks := range map[string]func(){"panic": func() { panic("oh") }, "Goexit": runtime.Goexit} {
 		t.Run(name, func(t *testing.T) {
@@ -168,7 +171,7 @@ func TestNothingIsUndoneWhileItIsUnderWay(t *testing.T) {
 	}
 }
 
-// late is a Store that takes a signal only when the saga is over.
+// late is a Store that ends the saga just before it stores a signal for that saga.
 type late struct {
 	sagalog.Store
 	end func(id string)
@@ -181,7 +184,8 @@ func (s late) Write(ctx context.Context, b *machine.Batch) error {
 	return s.Store.Write(ctx, b)
 }
 
-// TestASignalThatComesTooLate: whoever has taken a customer's payment must hear that nobody waits for it any longer.
+// TestASignalThatComesTooLate checks that the sender of a signal learns that the saga no longer waits for it. The
+// sender may have taken a customer's payment.
 func TestASignalThatComesTooLate(t *testing.T) {
 	var e *saga.Engine
 	var whileUndone error
@@ -210,7 +214,7 @@ func TestASignalThatComesTooLate(t *testing.T) {
 	require.ErrorIs(t, whileUndone, saga.ErrEnded)
 }
 
-// unreadable is a Store that a sender cannot read after it has written.
+// unreadable is a Store whose reads fail for a signal's sender once the signal has been written.
 type unreadable struct {
 	sagalog.Store
 	sender context.Context
@@ -231,7 +235,8 @@ func (s *unreadable) Load(ctx context.Context, id string) (*machine.Log, error) 
 	return s.Store.Load(ctx, id)
 }
 
-// TestASignalThatIsStored is not reported as failed: its sender would repeat it, and the saga get it twice.
+// TestASignalThatIsStored checks that a stored signal is not reported as failed. Otherwise the sender would repeat the
+// signal, and the saga would get it twice.
 func TestASignalThatIsStored(t *testing.T) {
 	sender, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -248,7 +253,8 @@ func TestASignalThatIsStored(t *testing.T) {
 	require.Equal(t, 70, paid)
 }
 
-// TestASignalThatIsRepeatedAfterTheEnd: its sender, who has missed the first answer, must not refund a payment that the saga has got.
+// TestASignalThatIsRepeatedAfterTheEnd checks that repeating a delivered signal succeeds even after the saga's end.
+// Otherwise a sender that missed the first reply would refund a payment that the saga has received.
 func TestASignalThatIsRepeatedAfterTheEnd(t *testing.T) {
 	e := openEngine(t, saga.Config{Logger: quiet(), Store: sagalog.NewMemory()})
 	order := saga.Code("order", "1", func(c *saga.Context, _ int) (int, error) { return saga.Await[int](c, "paid", 0) })

@@ -16,9 +16,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// sourceVariable names a directory with a check-out of apache/incubator-seata. The
-// suite then runs the machines of Seata's own tests, unchanged, to the statuses
-// that those tests expect. Nothing of them is kept here.
+// sourceVariable is the environment variable that names a checkout of apache/incubator-seata. If it is set, the suite
+// runs the unchanged state machines of Seata's own tests, and checks for the statuses that those tests expect. This
+// repository has no copy of these machines.
 const sourceVariable = "QIAO_SEATA_SOURCE"
 
 func seataSource(t *testing.T) (dir string, given bool) {
@@ -29,8 +29,8 @@ func seataSource(t *testing.T) (dir string, given bool) {
 	return dir, dir != ""
 }
 
-// TestSeataMachinesAreRead parses every machine of the check-out. Those that Seata's
-// own tests want refused are.
+// TestSeataMachinesAreRead parses every state machine in the checkout. Machines that Seata's own tests expect to be
+// invalid must be rejected.
 func TestSeataMachinesAreRead(t *testing.T) {
 	dir, given := seataSource(t)
 	if !given {
@@ -67,7 +67,7 @@ func TestSeataMachinesAreRead(t *testing.T) {
 
 type params = map[string]any
 
-// operation is a step of a scenario: start a machine, or take it up again.
+// operation is a step of a scenario: it starts, continues or compensates a state machine.
 type operation struct {
 	do     string // start, forward, compensate
 	params params
@@ -80,8 +80,8 @@ type scenario struct {
 	steps   []operation
 }
 
-// seataScenarios are what StateMachineTests, StateMachineDBTests and
-// StateMachineDBMockServerTests do.
+// seataScenarios returns the scenarios of Seata's StateMachineTests, StateMachineDBTests and
+// StateMachineDBMockServerTests.
 func seataScenarios() []scenario {
 	ten := []any{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}
 	people := params{"name": "lilei", "age": 18}
@@ -190,7 +190,7 @@ func runSteps(t *testing.T, e *saga.Engine, name string, steps []operation) {
 	}
 }
 
-// states shows the runs of a saga, one a line.
+// states formats the log rows of a saga, one on each line.
 func states(s *saga.Saga) string {
 	var b strings.Builder
 	for _, r := range s.States {

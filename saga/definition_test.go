@@ -20,7 +20,7 @@ func TestKeepVariablesOnNull(t *testing.T) {
 		var logged, undone any
 		require.NoError(t, e.Func("s", "do", func() any { return map[string]any{"x": nil} }))
 		require.NoError(t, e.Func("s", "undo", func(y any) { undone = y }))
-		require.NoError(t, e.Func("s", "look", func() error { // at the variables that a recovery would compute
+		require.NoError(t, e.Func("s", "look", func() error { // reads the variables that a recovery would compute
 			s, err := e.ByBusinessKey(t.Context(), "key")
 			if err == nil {
 				logged = s.Variables["x"]

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// demo are the services that Seata's own test machines call.
+// demo implements the services that Seata's own test machines call.
 type demo struct{ calls atomic.Int64 }
 
 func demoError(method string) error {
@@ -49,7 +49,7 @@ func (d *demo) CompensateBar(ctx context.Context, input map[string]any) (map[str
 	return d.do(ctx, "compensateBar", input)
 }
 
-// RandomExceptionMethod fails in two ways by turns.
+// RandomExceptionMethod alternates between two kinds of error.
 func (d *demo) RandomExceptionMethod(map[string]any) (map[string]any, error) {
 	if d.calls.Add(1)%2 == 0 {
 		return nil, demoError("randomExceptionMethod")

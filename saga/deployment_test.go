@@ -24,7 +24,7 @@ type deployment struct {
 	memory      *sagalog.Memory
 	config      saga.Config
 	coordinated bool
-	// logged has the output of all replicas.
+	// logged collects the log messages of all replicas.
 	logged lockedBuffer
 	// attempts are the calls of steps and undos, guarded by fleet.mu.
 	attempts []serviceCall
@@ -67,12 +67,12 @@ func onAllStores(t *testing.T, test func(t *testing.T, d *deployment)) {
 type instance struct {
 	*saga.Engine
 	d *deployment
-	// store is nil in memory.
+	// store is nil if the deployment keeps its log in memory.
 	store *sagalog.SQL
 }
 
-// statusCoordinator is the fleet's coordinator with the query for a status. Like a real coordinator, it keeps a
-// transaction committed when the saga is undone afterwards.
+// statusCoordinator is the fleet's coordinator, extended with the query for a transaction's status. Like a real
+// coordinator, it keeps a transaction committed when the saga is undone afterwards.
 type statusCoordinator struct{ *replica }
 
 func (c statusCoordinator) Status(_ context.Context, id string) (protocol.GlobalStatus, error) {
@@ -140,7 +140,7 @@ func (n *instance) shutDown() {
 	n.kill()
 }
 
-// waysToStop are the two ends of a process.
+// waysToStop are the two ways in which a process can end.
 var waysToStop = map[string]func(*instance){"close": (*instance).shutDown, "kill": (*instance).kill}
 
 func (n *instance) list(f saga.Filter) (all []saga.Summary) {
@@ -228,7 +228,7 @@ func (d *deployment) answer(errs map[string][]error) {
 	}
 }
 
-// outage returns the answers of a service that fails n times.
+// outage returns the errors of a service that fails n times.
 func outage(n int) []error { return slices.Repeat([]error{errDown}, n) }
 
 // elapse advances the fake clock, and waits until the replicas are idle.

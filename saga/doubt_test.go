@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// A step in code may have done a part of its work before it did not reach a service, or in the call that a crash has interrupted. It is
-// undone then.
+// A step in code may have done part of its work before it failed to reach a service, or in a call that a crash
+// interrupted. In both cases the step must be undone.
 func TestStepsInDoubtAreUndone(t *testing.T) {
 	for name, c := range map[string]struct {
 		err             error

@@ -183,6 +183,7 @@ func (e *Engine) Get(ctx context.Context, id string) (*Saga, error) {
 	return e.shown(log, d)
 }
 
+// sagaFromLog builds the public state of a saga from its log, with the engine that its definition belongs to.
 func (e *Engine) shown(log *machine.Log, d sagalog.Definition) (*Saga, error) {
 	if d.Type == sagalog.Code {
 		return e.code.Shown(log, d), nil

@@ -37,13 +37,13 @@ func TestMain(m *testing.M) {
 	leaks.VerifyTestMain(m, goleak.IgnoreTopFunction("database/sql.(*DB).connectionOpener"))
 }
 
-// stores are fresh ones of the kinds that need no server.
+// stores returns a fresh store of each kind that needs no database server.
 func stores(t *testing.T) map[string]sagalog.Store {
 	return map[string]sagalog.Store{"memory": sagalog.NewMemory(), "sqlite": openSQLite(t, filepath.Join(t.TempDir(), "saga.db"), "")}
 }
 
-// openDB opens a database that a killed process leaves whole. Nobody waits for the disk, which may stand still for longer than a
-// test's sagas may take.
+// openDB opens a SQLite database that stays intact if its process is killed. It turns fsync off, because the disk may
+// stall for longer than the timeout of a test's sagas.
 func openDB(path string) (*sql.DB, error) {
 	db, err := sql.Open("sqlite", "file:"+path+"?_pragma=journal_mode(WAL)&_pragma=busy_timeout(60000)&_pragma=synchronous(OFF)")
 	if err != nil {
@@ -60,7 +60,7 @@ func openSQLite(t *testing.T, path, node string) *sagalog.SQL {
 	t.Helper()
 	db, err := openDB(path)
 	require.NoError(t, err)
-	s, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: db, Node: node, Lease: time.Hour}) // nobody takes over from who is slow
+	s, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: db, Node: node, Lease: time.Hour}) // a long lease, so that a slow node is not taken over
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		require.NoError(t, s.Close())
@@ -86,7 +86,8 @@ const oneStep = `{"Name": "one", "StartState": "A", "Version": "1", "States": {
     "Retry": [{"Exceptions": ["Again"], "MaxAttempts": 2}]},
   "U": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "undo"}}}`
 
-// The release of format 1 stored a definition whose version is GBK. Its sagas go on, although Define refuses such a file.
+// The release that wrote log format 1 could store a definition whose version is encoded in GBK. Sagas of that
+// definition must still run, although Define now refuses such a file.
 func TestAStoredDefinitionThatIsNotUTF8(t *testing.T) {
 	const text = `{"Name": "old", "Version": "` + "\xb6\xa9\xb5\xa5" + `", "StartState": "A", "States": {"A": {"Type": "Succeed"}}}`
 	store := sagalog.NewMemory()
@@ -113,8 +114,8 @@ type point struct {
 	When time.Time `json:"when"`
 }
 
-// TestFunctionsAsServices: arguments and results go through JSON where their types
-// are not JSON's own.
+// TestFunctionsAsServices checks that arguments and results are converted through JSON, unless they already have plain
+// JSON types.
 func TestFunctionsAsServices(t *testing.T) {
 	when := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	cases := []struct {
@@ -173,7 +174,7 @@ func TestFunctionsAsServices(t *testing.T) {
 	assert.ErrorContains(t, err, "state U")
 }
 
-// TestCallsOfARunShareAKey: a retry and a forward have the key of the first call.
+// TestCallsOfARunShareAKey checks that a retry and a Forward use the idempotency key of the first call.
 func TestCallsOfARunShareAKey(t *testing.T) {
 	var calls []saga.Call
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory()})
@@ -207,7 +208,7 @@ func TestCallsOfARunShareAKey(t *testing.T) {
 	assert.NotEqual(t, key, calls[3].Key)
 }
 
-// TestOneRunAtATime: what runs cannot be taken up, here or in another engine.
+// TestOneRunAtATime checks that a running saga cannot be restarted, either in its own engine or in another engine.
 func TestOneRunAtATime(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "saga.db")
 	release := make(chan struct{})
@@ -226,7 +227,7 @@ func TestOneRunAtATime(t *testing.T) {
 	for _, engine := range []*saga.Engine{e, other} {
 		_, err = engine.Forward(t.Context(), run.ID, nil)
 		assert.ErrorIs(t, err, saga.ErrRunning)
-		_, err = engine.Compensate(t.Context(), run.ID, map[string]any{"x": 1}) // which no request can carry
+		_, err = engine.Compensate(t.Context(), run.ID, map[string]any{"x": 1}) // a stored undo request cannot carry parameters
 		assert.ErrorIs(t, err, saga.ErrRunning)
 	}
 	n, err := other.Recover(t.Context())
@@ -248,9 +249,9 @@ func TestOneRunAtATime(t *testing.T) {
 	assert.ErrorIs(t, err, saga.ErrClosed)
 }
 
-// TestIDsAfterARestart: an engine that goes on with the sagas of one that has just ended gives no id again.
+// TestIDsAfterARestart checks that an engine does not reuse a row ID of an engine that has just closed.
 func TestIDsAfterARestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // all of them within a millisecond, if they do not wait for the next one
+	synctest.Test(t, func(t *testing.T) { // with the fake clock, all engines start in the same millisecond unless they wait for the next
 		before := ""
 		for range 30 {
 			d, err := driver.New(t.Context(), driver.Config{Store: sagalog.NewMemory()})
@@ -263,7 +264,7 @@ func TestIDsAfterARestart(t *testing.T) {
 	})
 }
 
-// TestTheLogFails: what could not be written is written again, not done again.
+// TestTheLogFails checks that the engine retries a failed write without calling the service again.
 func TestTheLogFails(t *testing.T) {
 	for name, after := range map[string]bool{"the write was not made": false, "the write was made": true} {
 		t.Run(name, func(t *testing.T) {
@@ -282,7 +283,7 @@ func TestTheLogFails(t *testing.T) {
 	}
 }
 
-// flaky fails at one write, before or after making it.
+// flaky is a Store that returns an error from one write, either before or after performing it.
 type flaky struct {
 	sagalog.Store
 	failAt int
@@ -302,9 +303,10 @@ func (f *flaky) Write(ctx context.Context, b *machine.Batch) error {
 	return errors.New("the connection is gone")
 }
 
-// TestTheTimeOfASagaEnds: the next task is not begun, and the outcome is in doubt.
+// TestTheTimeOfASagaEnds checks that after a saga's timeout the next task does not begin, and the saga's status is
+// unknown.
 func TestTheTimeOfASagaEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // the saga's times are whole milliseconds, so real time could end it just in time
+	synctest.Test(t, func(t *testing.T) { // saga times are whole milliseconds, so with a real clock the saga might just meet its deadline
 		e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Timeout: time.Second})
 		require.NoError(t, e.Func("s", "do", func() { time.Sleep(time.Second + time.Millisecond) }))
 		require.NoError(t, e.Func("s", "undo", func() {}))
@@ -326,8 +328,8 @@ func TestBadConfigurations(t *testing.T) {
 	assert.ErrorContains(t, err, "Config.Timeout")
 }
 
-// TestErrorsOfTheNetwork: a service that was not reached did nothing (FA); one that
-// gives no answer may have done its work (UN).
+// TestErrorsOfTheNetwork checks the status after a network error. A service that was not reached has done nothing (FA).
+// A service that does not reply may have done its work (UN).
 func TestErrorsOfTheNetwork(t *testing.T) {
 	nobody := testenv.FreeAddress(t)
 	synctest.Test(t, func(t *testing.T) { testErrorsOfTheNetwork(t, nobody) })
@@ -339,7 +341,7 @@ func testErrorsOfTheNetwork(t *testing.T, nobody string) {
 			return new(net.Dialer).DialContext(ctx, network, address)
 		}
 		here, there := net.Pipe()
-		go func() { _, _ = io.Copy(io.Discard, there) }() // it listens and says nothing
+		go func() { _, _ = io.Copy(io.Discard, there) }() // the server reads the request and never replies
 		return here, nil
 	}}}
 	defer client.CloseIdleConnections()
@@ -362,8 +364,8 @@ func testErrorsOfTheNetwork(t *testing.T, nobody string) {
 	}
 }
 
-// TestAnEngineThatLostItsSaga writes no end for it: a saga whose time is over may be
-// taken up by another engine while a service still hangs.
+// TestAnEngineThatLostItsSaga lets another engine take over a saga that has timed out while a service call still hangs.
+// The first engine must not write an end for that saga.
 func TestAnEngineThatLostItsSaga(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "saga.db")
@@ -383,7 +385,7 @@ func TestAnEngineThatLostItsSaga(t *testing.T) {
 		<-entered
 		require.Eventually(t, func() bool {
 			s, err := other.Compensate(t.Context(), run.ID, nil)
-			if errors.Is(err, saga.ErrRunning) { // its time is not over yet
+			if errors.Is(err, saga.ErrRunning) { // the saga has not timed out yet
 				return false
 			}
 			require.NoError(t, err)

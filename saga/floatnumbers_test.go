@@ -31,7 +31,7 @@ func TestFloatNumbersInEveryValue(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, e.Signal(t.Context(), s.ID, "paid", 3, saga.SignalOptions{}))
 		see(s.Wait(t.Context()))
-		_, err = e.Compensate(t.Context(), s.ID, nil) // which replays five values
+		_, err = e.Compensate(t.Context(), s.ID, nil) // the replay decodes five values
 		require.NoError(t, err)
 
 		require.NoError(t, e.Func("s", "do", func(x struct{ Amount any }) { see(x.Amount, nil) }))

@@ -160,6 +160,8 @@ func (s *Started[Out]) Wait(ctx context.Context) (Out, error) {
 	return result[Out](s.engine, saga, err)
 }
 
+// decodeResult converts the outcome of waiting for a saga to the saga's result. It passes err through, and returns a
+// *FailedError if the saga has not succeeded or was undone.
 func result[Out any](e *Engine, s *Saga, err error) (Out, error) {
 	var out Out
 	if err != nil {

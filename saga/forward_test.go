@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// A saga that stopped in its middle goes on when the coordinator has it do so: the step that failed is repeated, and those after it,
-// which the coordinator has not heard of yet, are done as well.
+// A saga that stopped halfway continues when the coordinator asks it to. It repeats the failed step, and also runs the
+// later steps, which the coordinator does not know of yet.
 func TestASagaGoesOnWithFurtherSteps(t *testing.T) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "forward"})
 	require.NoError(t, err)
@@ -84,7 +84,8 @@ func TestASagaGoesOnWithFurtherSteps(t *testing.T) {
 	}
 }
 
-// TestAMachineThatNeverBeganKeepsNothingFromBeingUndone: it has done nothing, and the states before it have.
+// TestAMachineThatNeverBeganKeepsNothingFromBeingUndone uses a nested state machine that fails to start. That machine
+// has done nothing, so it must not block the compensation of the states before it.
 func TestAMachineThatNeverBeganKeepsNothingFromBeingUndone(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
 	refunds := 0

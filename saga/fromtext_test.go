@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// answering returns invokers whose service "s" answers with the type and body that the query names.
+// answering returns invokers whose service "s" replies with the content type and body that the request's query names.
 func answering(t *testing.T) map[string]saga.Invoker {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", r.FormValue("type"))
@@ -78,7 +78,8 @@ func TestATextAnswerSurvivesRecovery(t *testing.T) {
 	}
 }
 
-// testTextSurvives takes the value through a row's output, an inner machine's parameters, a script and the end's variables.
+// testTextSurvives passes a value through a row's output, a nested machine's parameters, a script, and the saga's final
+// variables.
 func testTextSurvives(t *testing.T, store sagalog.Store) {
 	cfg := saga.Config{Store: store, Logger: quiet(), Invokers: answering(t)}
 	waiting := make(chan any)

@@ -37,10 +37,10 @@ func inEachServer(t *testing.T, test func(t *testing.T, f *fleet)) {
 
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	require.Eventually(t, condition, 45*time.Second, 20*time.Millisecond, what) // less than InnoDB waits for a lock
+	require.Eventually(t, condition, 45*time.Second, 20*time.Millisecond, what) // shorter than InnoDB's lock wait timeout
 }
 
-// leaveOrder starts an order, and returns when it waits.
+// leaveOrder starts an order, and returns its ID once the order is waiting for its signal.
 func (r *replica) leaveOrder() string {
 	id := r.startWaiting()
 	eventually(r.f.t, "the order waits", func() bool {
@@ -88,7 +88,8 @@ func TestAReplicaThatFreezesInAWriteIsTakenOver(t *testing.T) {
 	})
 }
 
-// An earlier release sets no time-out for its transactions, so its locks stay.
+// An earlier release sets no timeout for its transactions, so a frozen process of that release keeps its locks. These
+// locks must delay only its own sagas.
 func TestLastingLocksDelayOnlyTheirOwnSagas(t *testing.T) {
 	inEachServer(t, func(t *testing.T, f *fleet) {
 		frozen := f.open("frozen")
@@ -105,7 +106,7 @@ func TestLastingLocksDelayOnlyTheirOwnSagas(t *testing.T) {
 		require.NoError(t, err)
 		const duplicates = 3
 		var retried sync.WaitGroup
-		for n := range duplicates { // callers retry on another replica what the frozen one was starting
+		for n := range duplicates { // callers use another replica to retry the starts that the frozen replica has not committed
 			key := fmt.Sprint("key ", n)
 			_, err = tx.Exec(fmt.Sprintf("INSERT INTO seata_state_machine_inst (id, machine_id, tenant_id, business_key, gmt_started, gmt_updated) "+
 				"VALUES ('%d', 'm', '000001', '%s', CURRENT_TIMESTAMP, CURRENT_TIMESTAMP)", n, key))
@@ -152,7 +153,7 @@ func TestTheLoserOfARestartLearnsThatItIsTaken(t *testing.T) {
 			if statement == "COMMIT" {
 				overtaken.Do(func() {
 					go func() { lost <- restart(b, 2*time.Second) }()
-					time.Sleep(300 * time.Millisecond) // for the other to get as far as the locks let it
+					time.Sleep(300 * time.Millisecond) // let the other restart run until it blocks on a lock
 				})
 			}
 		})

@@ -17,7 +17,8 @@ import (
 // report says whether the saga is still running, and otherwise which step an operator could resolve by hand. Inquire
 // calls no step and writes nothing.
 func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, err error) {
-	// Check this before reading the log. If the local run has already ended, the read then sees all its writes.
+	// Check for a local run before reading the log. If the local run has already ended, the read then sees all its
+	// writes.
 	active := r.e.driver.Life(id) != nil
 	log, d, err := r.e.driver.Load(ctx, id)
 	switch {

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// TestWhatAMachineInsideHasPaid counts: a saga that fails after it is in doubt, and not over as if nothing had been changed.
+// TestWhatAMachineInsideHasPaid checks that the changes of a nested state machine count as changes of the outer saga.
+// If the saga fails afterwards, its status is unknown (UN), and not failed without any change (FA).
 func TestWhatAMachineInsideHasPaid(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
 	refunded := 0

@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// absent is a coordinator that hears nothing of a saga's end, and gives orders through its resource.
+// absent is a fake coordinator that never learns of a saga's end. Tests send phase-two requests through its field
+// orders.
 type absent struct {
 	saga.Coordinator
 	orders rm.Resource
@@ -45,8 +46,8 @@ func (d *absent) Report(context.Context, string, protocol.GlobalStatus) (protoco
 	return 0, errors.New("the coordinator is away")
 }
 
-// A saga goes on while the coordinator is away. That has not heard of its success, then, and orders a rollback when its time is over.
-// But the saga's caller was told of the success.
+// A saga continues while the coordinator is unreachable. The coordinator then misses the saga's success, and requests a
+// rollback at the timeout. The saga must not be undone, because its caller has been told that it succeeded.
 func TestASagaThatHasSucceededOutlivesItsTime(t *testing.T) {
 	for name, start := range map[string]func(e *saga.Engine, undo func() error) (*saga.Saga, error){
 		"states": func(e *saga.Engine, undo func() error) (*saga.Saga, error) {
@@ -81,7 +82,7 @@ func TestASagaThatHasSucceededOutlivesItsTime(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, protocol.BranchPhaseTwoCommitted, status)
 
-			order.ApplicationData = protocol.StatusRollbacking.String() // somebody wants it
+			order.ApplicationData = protocol.StatusRollbacking.String() // an explicit rollback, not a timeout
 			status, err = tc.orders.Rollback(t.Context(), order)
 			require.NoError(t, err)
 			require.Equal(t, protocol.BranchPhaseTwoRollbacked, status)
@@ -90,7 +91,7 @@ func TestASagaThatHasSucceededOutlivesItsTime(t *testing.T) {
 	}
 }
 
-// slowAbsent is absent, and each question takes its time.
+// slowAbsent is like absent, but each request to it takes some time.
 type slowAbsent struct{ absent }
 
 func (d *slowAbsent) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
@@ -103,7 +104,7 @@ func (d *slowAbsent) ReportBranch(context.Context, rm.Report) error {
 	return &rm.Unavailable{Op: "report branch", Cause: errors.New("the coordinator is away")}
 }
 
-// A coordinator that is away does not use up the time of a saga, however many steps that has.
+// An unreachable coordinator must not use up a saga's timeout, however many steps the saga has.
 func TestNoCoordinatorTakesNoTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Coordinator: new(slowAbsent), Logger: slog.New(slog.DiscardHandler)})
@@ -140,7 +141,8 @@ func TestTheReasonNamesTheStateThatIsNotUndone(t *testing.T) {
 	require.ErrorContains(t, err, "A could not be undone: no money")
 }
 
-// Else the coordinator would repeat its order for ever.
+// A saga with an unknown status and nothing to undo must be reported as rolled back. Otherwise the coordinator would
+// repeat its rollback request for ever.
 func TestASagaInDoubtWithNothingToUndoIsRolledBack(t *testing.T) {
 	tc := new(absent)
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Coordinator: tc, Logger: quiet()})

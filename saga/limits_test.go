@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// narrow are logs with limits of their own: the columns of Seata's tables, their
-// character sets, and a server that cuts what is too long without a word.
+// narrow returns functions that open logs with limits: the column sizes of Seata's tables, their character sets, and a
+// server that silently truncates values that are too long.
 func narrow(t *testing.T) map[string]func(t *testing.T) *sagalog.SQL {
 	inCharset := func(charset string) func(t *testing.T) *sagalog.SQL {
 		return func(t *testing.T) *sagalog.SQL {
@@ -50,13 +50,13 @@ func narrow(t *testing.T) map[string]func(t *testing.T) *sagalog.SQL {
 	}
 }
 
-// answers are what services may say that a log does not take, or not as it is.
+// answers are results and errors of a service that a log may reject, or may be unable to store unchanged.
 var answers = []struct {
 	name   string
 	result any
 	err    error
-	// failure is the class of the error that follows; with a star only where a column
-	// is short.
+	// failure is the class of the expected error. A leading star means that the error is expected only if the log's
+	// column is short.
 	failure string
 }{
 	{name: "a long error", err: errors.New(strings.Repeat("桥x", 20_000)), failure: "java.lang.RuntimeException"},
@@ -68,8 +68,8 @@ var answers = []struct {
 	{name: "a result that just fits", result: strings.Repeat("x", 60_000)},
 }
 
-// TestAnswersThatTheLogDoesNotTake: whatever a service says, it is called once, and the
-// saga ends or is undone at once. The log has what the caller saw.
+// TestAnswersThatTheLogDoesNotTake checks that, for any reply, the service is called once, and the saga ends or is
+// undone immediately. The log must hold the same outcome that the caller saw.
 func TestAnswersThatTheLogDoesNotTake(t *testing.T) {
 	const order = `{"Name": "order", "StartState": "A", "States": {
 	  "A": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "do", "Output": {"y": "$.#root"}, "CompensateState": "U",
@@ -125,9 +125,9 @@ func TestAnswersThatTheLogDoesNotTake(t *testing.T) {
 	}
 }
 
-// TestVariablesLongerThanTheirColumn: several results, each of which the log takes, are
-// together more than its column of variables does. They are there all the same, for the
-// compensation, also that of another process, and for whoever looks.
+// TestVariablesLongerThanTheirColumn uses several results that each fit into the log, but together exceed the column
+// for variables. The variables must still be available to readers of the saga, and to its compensation, even in another
+// process.
 func TestVariablesLongerThanTheirColumn(t *testing.T) {
 	const two = `{"Name": "two", "StartState": "A", "States": {
 	  "A": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "do", "Output": {"a": "$.#root"}, "CompensateState": "U", "Next": "B"},
@@ -164,10 +164,11 @@ func TestVariablesLongerThanTheirColumn(t *testing.T) {
 	}
 }
 
-// TestWhatCannotBegin is refused with the reason, before anything is done.
+// TestWhatCannotBegin checks that a saga that the log cannot store is refused with the reason, before any service is
+// called.
 func TestWhatCannotBegin(t *testing.T) {
 	for name, open := range narrow(t) {
-		if name == "sqlite" { // whose tables take everything
+		if name == "sqlite" { // SQLite's tables accept every value
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -190,7 +191,7 @@ func TestWhatCannotBegin(t *testing.T) {
 			  "`+strings.Repeat("b", 129)+`": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "do"}}}`))
 			assert.ErrorIs(t, err, sagalog.ErrValue)
 			assert.Zero(t, calls)
-			if name == "postgresql" { // where only names are short
+			if name == "postgresql" { // on PostgreSQL, only the columns for names are short
 				return
 			}
 			long := strings.Repeat("x", 70_000)
@@ -208,8 +209,8 @@ func TestWhatCannotBegin(t *testing.T) {
 	}
 }
 
-// TestGroupsDeepInEachOther: what stands 60 groups deep fits into the log, and so does its
-// compensation, also after 32 groups, where the step alone just fits.
+// TestGroupsDeepInEachOther checks that a step inside 60 nested groups fits into the log, and so does its compensation.
+// That includes the depth of 32 groups, at which the step itself only just fits.
 func TestGroupsDeepInEachOther(t *testing.T) {
 	const deepest = 60
 	e := openEngine(t, saga.Config{Store: narrow(t)["postgresql"](t), Logger: quiet()})

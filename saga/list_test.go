@@ -124,7 +124,7 @@ func TestListPages(t *testing.T) {
 		for n := range 205 {
 			want = append(want, a.begin(flow, strconv.Itoa(n)))
 		}
-		slices.Sort(want) // the fake clock gives all of them one time
+		slices.Sort(want) // with the fake clock, all sagas have the same start time
 		slices.Reverse(want)
 		for _, s := range a.list(saga.Filter{}) {
 			got = append(got, s.ID)

@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// payments is a loop whose compensation has outputs. After the script the log keeps the variables.
+// payments is a state machine with a loop whose compensation has outputs. Because it begins with a script, the log
+// keeps snapshots of its variables.
 const payments = `{"Name": "payments", "StartState": "S", "States": {
   "S": {"Type": "ScriptTask", "ScriptContent": "0", "Output": {"total": "$.#root"}, "Next": "Pay"},
   "Pay": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "pay", "Input": ["$.[loopElement]"], "Output": {"paid": "$.#root"},

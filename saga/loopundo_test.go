@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// A parallel loop that breaks off is undone for exactly the elements that it was
-// called for, each with its own, also when the list has been replaced since.
+// If a parallel loop fails, exactly the elements that were called must be compensated. Each compensation gets its own
+// element, even if the list has been replaced in the meantime.
 func TestUndoingABrokenLoop(t *testing.T) {
 	for name, store := range stores(t) {
 		for _, fails := range []int{0, 2, 5, -1} {
@@ -70,12 +70,11 @@ func TestUndoingABrokenLoop(t *testing.T) {
 	}
 }
 
-// losing is a store that loses the answer to one write: the saga goes on from the
-// log, as after a crash.
+// losing is a store that loses the reply to one write. The saga then continues from the log, as after a crash.
 type losing struct {
 	sagalog.Store
 	at int64
-	// writes counts a write before it is made: the test reads it as soon as the log shows the last one.
+	// writes is incremented before each write, because the test reads it as soon as the log shows the last write.
 	writes atomic.Int64
 }
 
@@ -88,8 +87,8 @@ func (l *losing) Write(ctx context.Context, b *machine.Batch) error {
 	return err
 }
 
-// A machine that comes to a loop twice runs all of it twice, and undoes all of it,
-// also when it was interrupted at any step.
+// A state machine that reaches a loop twice must run all elements both times, and must undo all these runs, even if it
+// was interrupted at any step.
 func TestALoopInACircle(t *testing.T) {
 	for at := int64(1); ; at++ {
 		store := &losing{Store: sagalog.NewMemory(), at: at}

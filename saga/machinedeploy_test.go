@@ -20,7 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// The sale charges 70, waits, fails to ship, and refunds. Its compensation would take any error for success.
+// The state machine "sale" charges 70, waits, fails to ship, and refunds. The Status mapping of its compensation would
+// treat any error as success.
 const (
 	saleCharge = `"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "charge", "Output": {"paid": "$.#root"}, "CompensateState": "Refund"`
 	saleRefund = `"Refund": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "refund", "Input": ["$.[paid]"],
@@ -47,7 +48,7 @@ type seller struct {
 	path     string
 	refunded []int
 	invokers map[string]saga.Invoker
-	// unrecorded makes the log that of an earlier release.
+	// unrecorded makes the log omit the fields of types, as an earlier release did.
 	unrecorded bool
 }
 
@@ -64,7 +65,8 @@ func (s withoutFields) Write(ctx context.Context, b *machine.Batch) error {
 	return s.SQL.Write(ctx, b)
 }
 
-// open starts a node with the first build of the services, but for the changes; nil removes one.
+// open starts a node with the original build of the services. An entry of changes replaces a service, or removes it if
+// the entry is nil.
 func (s *seller) open(node string, changes services, machines ...string) *saga.Engine {
 	store := openSQLite(s.t, s.path, node)
 	cfg := saga.Config{Store: store, Logger: quiet(), Invokers: s.invokers}
@@ -84,7 +86,8 @@ func (s *seller) open(node string, changes services, machines ...string) *saga.E
 	return e
 }
 
-// interrupt leaves a sale that node "a" was shipping, or in another service that waits.
+// interrupt starts a sale on node "a", and stops that node while the sale waits in "ship", or in another service that
+// changes makes wait.
 func (s *seller) interrupt(changes services, machines ...string) (id string) {
 	all := services{"ship": func(ctx context.Context) { <-ctx.Done() }}
 	maps.Copy(all, changes)
@@ -97,7 +100,7 @@ func (s *seller) interrupt(changes services, machines ...string) (id string) {
 	return run.ID
 }
 
-// finishes checks that a node recovers the sale and refunds all.
+// finishes checks that a node recovers the sale and refunds the full amount.
 func (s *seller) finishes(e *saga.Engine, id string) {
 	require.Empty(s.t, s.refunded)
 	_, err := e.Replay(s.t.Context(), id)
@@ -111,7 +114,8 @@ func (s *seller) finishes(e *saga.Engine, id string) {
 	assert.Equal(s.t, []int{70}, s.refunded)
 }
 
-// Java and the first releases take each start parameter that is not null for a variable.
+// Java engines and Qiao's first releases treat every start parameter that is not null as a variable. So any extra
+// parameter that Qiao stores must be null.
 func TestOtherEnginesFindNoExtraVariableInTheRoot(t *testing.T) {
 	for _, input := range []string{`"$.#root"`, `{"all": ["$.#this"]}`, `"$.keySet()"`} {
 		synctest.Test(t, func(t *testing.T) {
@@ -193,7 +197,7 @@ func TestAMachineSurvivesHarmlessDeploys(t *testing.T) {
 func TestAMachineWhoseInvokerLacksTheServiceGoesToAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSeller(t)
-		s.invokers = map[string]saga.Invoker{"http": httpservice.New(httpservice.Config{})} // knows no "s", and sends nothing
+		s.invokers = map[string]saga.Invoker{"http": httpservice.New(httpservice.Config{})} // has no service "s", so it sends nothing
 		id := s.interrupt(nil, strings.Replace(sale, `"refund"`, `"refund", "ServiceType": "http"`, 1))
 		_, err := s.open("a", nil).Recover(t.Context())
 		require.ErrorIs(t, err, saga.ErrNoService)
@@ -238,7 +242,7 @@ func TestForwardLeavesAReleasedCompensationToRecovery(t *testing.T) {
 		id := s.interrupt(services{"ship": func() error { return errors.New("sold out") },
 			"refund": func(ctx context.Context, _ inAmount) { <-ctx.Done() }}, sale)
 		e := s.open("b", services{"ship": func() { t.Error("a sale is shipped that may be refunded") }}, sale)
-		_, err := e.Forward(t.Context(), id, nil) // as a coordinator that retries a commit
+		_, err := e.Forward(t.Context(), id, nil) // as when a coordinator retries a commit
 		require.ErrorIs(t, err, saga.ErrRunning)
 		_, err = e.SkipAndForward(t.Context(), id, nil)
 		require.ErrorIs(t, err, saga.ErrRunning)

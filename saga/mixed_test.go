@@ -22,8 +22,8 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// What a state writes through an AT database is undone by the state's compensation,
-// and by that only: it is no branch, and holds no lock of the coordinator's.
+// If a state writes through an AT data source, only the state's compensation undoes the write. The write does not
+// become an AT branch, and holds no global row lock.
 func TestStatesOnAnATDatabase(t *testing.T) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "mixed"})
 	require.NoError(t, err)
@@ -82,7 +82,7 @@ func TestStatesOnAnATDatabase(t *testing.T) {
 	assert.Zero(t, undo, "undo records that nobody deletes")
 }
 
-// The coordinator tells people how far a saga has come, by its state machine.
+// The coordinator shows operators how far a saga has come, in terms of its state machine.
 func TestOperatorsSeeWhereASagaStands(t *testing.T) {
 	address := servertest.Start(t)
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop"})

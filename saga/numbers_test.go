@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// TestNumbersKeepEveryDigit on their way through the log, also where their type is any.
+// TestNumbersKeepEveryDigit checks that numbers pass through the log without losing precision, even if their static
+// type is any.
 func TestNumbersKeepEveryDigit(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
 	const long = int64(1694991816469950466)

@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// TestLogOfAnOlderVersion: sagas that an older version was running when it was killed
-// are gone on with. What had ended is not called again, and results are as they were.
+// TestLogOfAnOlderVersion continues the sagas that an older version was running when it was killed. Finished steps must
+// not be called again, and their results must be unchanged.
 func TestLogOfAnOlderVersion(t *testing.T) {
 	db, err := openDB(filepath.Join(t.TempDir(), "saga.db"))
 	require.NoError(t, err)
@@ -106,8 +106,8 @@ func assertChangesOfTripAreFound(t *testing.T, db *sql.DB) {
 	assert.ErrorIs(t, err, saga.ErrNoService)
 }
 
-// TestTimesThatArePast: whoever waits for them goes on at once, and whoever waits for
-// a signal until then gets one that is there.
+// TestTimesThatArePast checks that a timer for a past time fires immediately. A wait for a signal whose deadline has
+// passed still receives a signal that is already there.
 func TestTimesThatArePast(t *testing.T) {
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
 	flow := saga.Code("past", "1", func(c *saga.Context, _ string) (string, error) {
@@ -119,7 +119,7 @@ func TestTimesThatArePast(t *testing.T) {
 		if _, err := saga.Await[string](c, "never", -time.Second); !errors.Is(err, saga.ErrNoSignal) {
 			return "", errors.New("want ErrNoSignal")
 		}
-		g := c.Group() // a time that is far away does not end the others
+		g := c.Group() // a deadline in the distant future must not disturb the other timers
 		g.Go(func(c *saga.Context) error { _, err := saga.Await[string](c, "far", 1<<63-1); return err })
 		g.Go(func(c *saga.Context) error { c.Sleep(time.Millisecond); return nil })
 		return "done", g.Wait()

@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// An engine that keeps its log in a SQL database, so that its sagas survive a crash. The second step fails, and the
-// engine undoes the first.
+// This engine keeps its log in a SQL database, so that its sagas survive a crash. The second step fails, and the engine
+// undoes the first.
 func ExampleOpen() {
 	ctx := context.Background()
 	check := func(err error) { // a real program handles its errors

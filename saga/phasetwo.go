@@ -36,7 +36,7 @@ func (r resource) Closed() bool { return r.e.driver.Closed() }
 // Commit continues the saga, and returns a branch status that describes how the saga has actually ended.
 func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	_, d, err := r.e.driver.Load(ctx, b.XID)
-	if errors.Is(err, sagalog.ErrNotFound) { // it never began
+	if errors.Is(err, sagalog.ErrNotFound) { // the saga never began
 		return protocol.BranchPhaseTwoCommitted, nil
 	}
 	if err != nil {
@@ -53,6 +53,7 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 	default: // an operator has done the step of this branch by hand
 		saga, err = r.e.states.ForwardExcept(ctx, b.XID, strconv.FormatInt(b.ID, 10))
 	}
+
 	switch {
 	case !isLogged(saga, err):
 		return protocol.BranchPhaseTwoCommitFailedRetryable, err

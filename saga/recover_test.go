@@ -25,13 +25,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// victimVariable makes the test binary a process that runs one saga on a log and
-// kills itself at a certain step: "database|journal|machine|step".
+// victimVariable is the environment variable that makes the test binary run one saga on a log, and kill itself at a
+// given step. Its value is "database|journal|machine|step".
 const victimVariable = "QIAO_SAGA_VICTIM"
 
-// journey is a machine with most of what can be interrupted: a choice, a script, a
-// state that is not logged, a loop, a machine in the machine, a compensation with a
-// state after it.
+// journey is a state machine with most of the constructs that a crash can interrupt: a choice, a script, a state that
+// is not logged, a loop, a nested machine, and a compensation that is followed by another state.
 const journey = `{"Name": "journey", "StartState": "Plan", "Version": "1", "States": {
   "Plan": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "do", "Input": ["plan"], "Output": {"plan": "$.name"},
     "CompensateState": "UndoPlan", "Next": "Note"},
@@ -59,7 +58,7 @@ const inner = `{"Name": "inner", "StartState": "First", "Version": "1", "States"
   "UndoFirst": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "do", "Input": ["undo first"]},
   "UndoSecond": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "do", "Input": ["undo second"]}}}`
 
-// journeyEnds are how the two journeys end, and what they must have called.
+// journeyEnds holds the expected outcome and calls of the two variants of journey, by the method of the last state.
 var journeyEnds = map[string]struct {
 	want   string
 	called []string
@@ -69,7 +68,7 @@ var journeyEnds = map[string]struct {
 		"undo leg2", "undo leg1", "undo leg0", "undo plan", "tell"}},
 }
 
-// open makes the engine of a journey, whose services write their calls to a file.
+// openJourney opens an engine with the journey machine, whose services append their calls to the file journal.
 func openJourney(ctx context.Context, store sagalog.Store, journal, last string, before func()) (*saga.Engine, error) {
 	e, err := saga.Open(ctx, saga.Config{Store: store, ErrorNames: map[string]error{"Full": errFull}})
 	if err != nil {
@@ -132,8 +131,8 @@ func (c *counter) step() {
 	}
 }
 
-// victim is the process that kills itself. It exits 0 if the saga ended first, and
-// starts it, or goes on with what an earlier victim left.
+// victim is the main function of the child process that kills itself. It starts the saga, or continues the saga that an
+// earlier victim has left. It exits with status 0 if the saga ends before the kill.
 func victim() {
 	part := strings.Split(os.Getenv(victimVariable), "|")
 	if part[2] == "code" {
@@ -169,10 +168,12 @@ func must(err error) {
 	}
 }
 
-// TestKilledAtEveryStep kills the process of a saga at each of its steps, before and
-// after each write and each call, and in the recovery after that. Whatever the step,
-// the saga ends as without a kill, no run of a state that is in the log as ended is
-// repeated, and what was done is undone in the order that the log says.
+// TestKilledAtEveryStep kills a saga's process before and after each write and each call, and again during the
+// recovery. It checks that:
+//
+//   - The saga ends in the same way as without a kill.
+//   - No state is run again once its end is in the log.
+//   - The states are undone in the order that the log determines.
 func TestKilledAtEveryStep(t *testing.T) {
 	for last, end := range journeyEnds {
 		t.Run(last, func(t *testing.T) {
@@ -182,7 +183,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 				dir := t.TempDir()
 				survived := kill(t, dir, last, step)
 				if !survived {
-					kill(t, dir, last, 1+step/2) // and once more, while it recovers
+					kill(t, dir, last, 1+step/2) // kill it again during the recovery
 				}
 				checkJourney(t, dir, last, end.want, end.called, survived)
 				if survived {
@@ -194,10 +195,11 @@ func TestKilledAtEveryStep(t *testing.T) {
 	}
 }
 
-// everyStep is for longer runs: make kills
+// everyStep enables the longer test run of "make kills".
 var everyStep = flag.Bool("every-step", false, "kill processes at every step, not only at the early ones and a sample of the others")
 
-// next is the step after one: the more there were, the more are left out.
+// nextKillStep returns the next step at which to kill a process. Unless everyStep is set, it skips more steps as step
+// grows.
 func next(step, part int) int {
 	if *everyStep {
 		return step + 1
@@ -205,7 +207,7 @@ func next(step, part int) int {
 	return step + 1 + step/part
 }
 
-// kill runs a victim; survived tells that the saga ended first.
+// kill runs a victim process that kills itself at the given step. survived is true if the saga ended before that step.
 func kill(t *testing.T, dir, last string, step int) (survived bool) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -229,7 +231,7 @@ func checkJourney(t *testing.T, dir, last, want string, called []string, undistu
 	_, err = e.Recover(t.Context())
 	require.NoError(t, err)
 	s, err := e.ByBusinessKey(t.Context(), "one")
-	if errors.Is(err, sagalog.ErrNotFound) { // it was killed before it began
+	if errors.Is(err, sagalog.ErrNotFound) { // the process was killed before the saga began
 		return
 	}
 	require.NoError(t, err)
@@ -254,13 +256,13 @@ func checkJourney(t *testing.T, dir, last, want string, called []string, undistu
 		assert.Len(t, names, len(called), "nothing is called twice")
 	}
 	for name, of := range keys {
-		if name != "note" { // which is not in the log
+		if name != "note" { // the state Note is not logged
 			assert.Len(t, of, 1, "all calls of %s have one key", name)
 		}
 	}
 }
 
-// readJournal returns the calls in their order, and the keys of each.
+// readJournal returns the calls in their order, and the idempotency keys that each call has used.
 func readJournal(t *testing.T, path string) (names []string, keys map[string]map[string]bool) {
 	f, err := os.Open(path)
 	require.NoError(t, err)
@@ -277,7 +279,7 @@ func readJournal(t *testing.T, path string) (names []string, keys map[string]map
 	return names, keys
 }
 
-// TestManyInterruptedSagas are all gone on with, at once.
+// TestManyInterruptedSagas checks that Recover continues all interrupted sagas concurrently.
 func TestManyInterruptedSagas(t *testing.T) {
 	const n = 200
 	path := filepath.Join(t.TempDir(), "saga.db")
@@ -329,7 +331,7 @@ func TestManyInterruptedSagas(t *testing.T) {
 		require.ErrorIs(t, err, saga.ErrClosed)
 	}
 
-	second := openSQLite(t, path, "") // fences the first
+	second := openSQLite(t, path, "") // fences off the first store
 	e = open(second, false)
 	defer func() { require.NoError(t, e.Close(t.Context())) }()
 	from := time.Now()
@@ -349,7 +351,7 @@ func TestManyInterruptedSagas(t *testing.T) {
 	assert.ErrorIs(t, first.Write(t.Context(), &machine.Batch{Insert: &machine.Instance{ID: "late"}}), sagalog.ErrFenced)
 }
 
-// TestSagasOfADeadNode are adopted by another, once its lease has run out.
+// TestSagasOfADeadNode checks that another node adopts the sagas of a dead node once its lease has expired.
 func TestSagasOfADeadNode(t *testing.T) {
 	db, err := openDB(filepath.Join(t.TempDir(), "saga.db"))
 	require.NoError(t, err)
@@ -381,7 +383,7 @@ func TestSagasOfADeadNode(t *testing.T) {
 	cancel()
 	require.Error(t, dying.Close(ended))
 	require.NoError(t, store.Close())
-	_, err = db.ExecContext(t.Context(), "UPDATE qiao_saga_node SET alive_until = 1 WHERE node = 'a'") // its lease has run out
+	_, err = db.ExecContext(t.Context(), "UPDATE qiao_saga_node SET alive_until = 1 WHERE node = 'a'") // expire its lease
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		_, err := other.Recover(t.Context())
@@ -392,9 +394,10 @@ func TestSagasOfADeadNode(t *testing.T) {
 	}, time.Minute, 20*time.Millisecond)
 }
 
-// The error of a call that Close has cancelled says nothing about the service: the next engine makes the call again.
+// If Close cancels a call, the call's error says nothing about the service. So the next engine must make the call
+// again.
 func TestACallThatCloseCancelsHasNoResult(t *testing.T) {
-	log := sagalog.NewMemory() // which writes although the context has ended
+	log := sagalog.NewMemory() // this store writes even after the context has ended
 	e, err := saga.Open(t.Context(), saga.Config{Store: log})
 	require.NoError(t, err)
 	begun := make(chan struct{})

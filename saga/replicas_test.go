@@ -33,11 +33,11 @@ type fleet struct {
 	db      *sql.DB
 	lease   time.Duration
 	timeout time.Duration
-	// during is called by each service, which fails if that does.
+	// during is called inside each service call. If it returns an error, the service fails with that error.
 	during func(call string) error
 	// away makes the coordinator fail all reports.
 	away atomic.Bool
-	// branchReports is the answer to the report of a branch.
+	// branchReports is the error that the coordinator returns for a branch report.
 	branchReports error
 
 	mu       sync.Mutex
@@ -79,7 +79,7 @@ func (f *fleet) called() []string {
 	return slices.Clone(f.calls)
 }
 
-// status is what the coordinator was told last.
+// status returns the status that was last reported to the coordinator for a saga.
 func (f *fleet) status(id string) protocol.GlobalStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -101,7 +101,7 @@ type replica struct {
 	store *sagalog.SQL
 	tap   *tap
 	order *saga.Flow[bool, int]
-	// phaseTwo takes the coordinator's requests.
+	// phaseTwo receives the coordinator's phase-two requests.
 	phaseTwo rm.Resource
 	logged   lockedBuffer
 }
@@ -149,7 +149,7 @@ func (r *replica) kill() {
 	_ = r.Engine.Close(now)
 }
 
-// starts start an order that does not wait, in each engine.
+// starts holds a function for each kind of engine, which starts an order that does not wait for a signal.
 var starts = map[string]func(context.Context, *replica, saga.StartOptions) (string, error){
 	"code": func(ctx context.Context, r *replica, o saga.StartOptions) (string, error) {
 		s, err := r.order.Start(ctx, r.Engine, false, o)
@@ -179,7 +179,7 @@ func (r *replica) startWaiting() string {
 	return s.ID
 }
 
-// rollBack sends the coordinator's request for a transaction in some status.
+// rollBack sends the coordinator's rollback request for a transaction with the given status.
 func (r *replica) rollBack(id string, status protocol.GlobalStatus) error {
 	_, err := r.phaseTwo.Rollback(r.f.t.Context(), rm.Branch{XID: id, ID: protocol.WholeSaga, ApplicationData: status.String()})
 	return err
@@ -238,7 +238,7 @@ func (b *lockedBuffer) count(text string) int {
 	return strings.Count(b.text.String(), text)
 }
 
-// tap is a connector that shows a test the statements without parameters, such as COMMIT, and the queries.
+// tap is a connector that lets a test intercept statements without parameters, such as COMMIT, and count queries.
 type tap struct {
 	driver  driver.Driver
 	dsn     string

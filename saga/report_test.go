@@ -77,7 +77,8 @@ func TestEndsWithoutANoticeAreReportedFromMemory(t *testing.T) {
 	})
 }
 
-// Otherwise the metrics of the replica and of the coordinator would count it as failing.
+// If a continued saga is still running when the commit request ends, the error must be ErrRunning. Otherwise the
+// metrics of the replica and of the coordinator would count the saga as failing.
 func TestAContinuedSagaThatOutlastsItsRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -92,7 +93,7 @@ func TestAContinuedSagaThatOutlastsItsRequest(t *testing.T) {
 		status, err := a.commit(ctx, id)
 		assert.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, status)
 		assert.ErrorIs(t, err, saga.ErrRunning)
-		for _, advances := range []bool{false, true} { // during the step that had failed, and during the next
+		for _, advances := range []bool{false, true} { // first during the retry of the failed step, then during the next step
 			report, err := a.phaseTwo.(ext.Responder).Inquire(t.Context(), id)
 			require.NoError(t, err)
 			assert.Equal(t, ext.Report{Busy: true, Advances: advances}, report)

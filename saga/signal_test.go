@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// signalMany sends a saga n signals that it takes one by one, and n that pile up until then.
+// signalMany sends a saga n signals that it receives one by one, and n other signals that pile up in the meantime.
 func signalMany(t *testing.T, store sagalog.Store, n int) {
 	e := openEngine(t, saga.Config{Store: store})
 	got := make(chan int, 2*n)
@@ -68,12 +68,12 @@ func TestSignalsReadLinearly(t *testing.T) {
 	db, err := sql.Open("mysql", testenv.MariaDB(t))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, db.Close()) }()
-	db.SetMaxOpenConns(2) // one is the writer's, so that all reads share a session
+	db.SetMaxOpenConns(2) // the writer keeps one connection, so all reads share the other session
 	require.NoError(t, sagalog.CreateTables(t.Context(), db))
 	store, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: db, Lease: time.Hour})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close()) }()
-	// The optimizer scans a small table whatever its indexes are.
+	// Add many rows, because the optimizer scans a small table regardless of its indexes.
 	_, err = db.Exec("INSERT INTO seata_state_inst (id, machine_inst_id, name, gmt_started, status) " +
 		"SELECT seq, seq, 'other', NOW(), 'SU' FROM seq_1_to_5000")
 	require.NoError(t, err)
@@ -84,7 +84,7 @@ func TestSignalsReadLinearly(t *testing.T) {
 	})
 }
 
-// uncancelled keeps Close from ending the session of a search for signals.
+// uncancelled is a store whose queries for signals are not canceled, so that Close does not end their database session.
 type uncancelled struct{ *sagalog.SQL }
 
 func (uncancelled) ReadsSignalsFor(sagalog.Store) bool { return true }
@@ -113,7 +113,7 @@ func TestASignalToASagaThatHasEnded(t *testing.T) {
 	}
 }
 
-// decoding is a wrapper that changes what it reads, as one that encrypts the log would.
+// decoding is a store wrapper that transforms the data that it reads, as an encrypting store would.
 type decoding struct{ *sagalog.Memory }
 
 func (s decoding) Signals(ctx context.Context, ids []string) ([]*machine.Row, error) {

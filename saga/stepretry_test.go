@@ -22,7 +22,8 @@ func (d *deployment) retriedCharge(policy saga.RetryPolicy) *textFlow {
 	})
 }
 
-// assertAttempts checks that the calls are numbered attempts with one idempotency key, at these seconds after the first.
+// assertAttempts checks that the calls are consecutive attempts with the same idempotency key. seconds lists the
+// expected time of each attempt, counted from the first.
 func assertAttempts(t *testing.T, calls []serviceCall, seconds ...int) {
 	t.Helper()
 	require.Len(t, calls, len(seconds))
@@ -164,7 +165,8 @@ func TestStepWithRetryCountsAnewAfterForward(t *testing.T) {
 	})
 }
 
-// The result of a step is normally written with the next step. A crash must not repeat the step if that is delayed.
+// The result of a step is normally written together with the start of the next step. If the next step is delayed, the
+// result must be written anyway, so that a crash does not repeat the step.
 func TestAResultIsLoggedWhileTheFunctionBlocks(t *testing.T) {
 	onLocalStores(t, func(t *testing.T, d *deployment) {
 		flow := saga.Code("slow", "1", func(c *saga.Context, _ string) (string, error) {

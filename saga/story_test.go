@@ -27,15 +27,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// storyteller runs the stories of testdata/stories:
+// storyteller runs the stories in testdata/stories. A story consists of these commands:
 //
-//	define    a machine
-//	start M   run it; the lines say params, stub, fail, business-key
-//	forward, skip, compensate    take the last saga up again
-//	get       show it as the log has it
+//	define    defines a state machine
+//	start M   runs the machine M; the input lines set params, stub, fail and business-key
+//	forward, skip, compensate    restart the last saga with that operation
+//	get       shows the last saga as the log has it
 //
-// Every store must give the same answers: each story is told in memory and by one of the
-// databases, which sagalog's own tests compare. The answer lists the calls, the runs in the log, and how it ended.
+// The output lists the calls, the rows in the log, and the saga's outcome. Every store must produce the same output.
+// Each story runs in memory and on only one of the databases, because sagalog's own tests compare the databases.
 type storyteller struct {
 	t      *testing.T
 	engine *saga.Engine
@@ -67,7 +67,7 @@ func TestStories(t *testing.T) {
 	})
 }
 
-// storesOfStory are memory and the database whose turn it is.
+// storesOfStory returns the stores for a story: the memory store, and one of the databases in rotation.
 func storesOfStory(t *testing.T, story int) map[string]func() sagalog.Store {
 	databases := []string{"postgresql", "mariadb", "sqlite"}
 	stores := map[string]func() sagalog.Store{
@@ -79,7 +79,7 @@ func storesOfStory(t *testing.T, story int) map[string]func() sagalog.Store {
 	return map[string]func() sagalog.Store{"memory": func() sagalog.Store { return sagalog.NewMemory() }, turn: stores[turn]}
 }
 
-// anyID is one that sagalog.NewID made.
+// anyID matches an ID that sagalog.NewID has generated.
 var anyID = regexp.MustCompile(`\b[0-9a-f]{26}\b`)
 
 func openServer(t *testing.T, driver, dsn string) *sagalog.SQL {
@@ -151,7 +151,7 @@ func (s *storyteller) tell(t *testing.T, d *datadriven.TestData) string {
 	default:
 		t.Fatalf("unknown command %s", d.Cmd)
 	}
-	if errors.Is(err, sagalog.ErrExists) { // whose words are the database's
+	if errors.Is(err, sagalog.ErrExists) { // the rest of the error's text depends on the database
 		return sagalog.ErrExists.Error()
 	}
 	if got == nil {
@@ -165,7 +165,7 @@ func (s *storyteller) tell(t *testing.T, d *datadriven.TestData) string {
 	stored, loadErr := s.engine.Get(ctx, got.ID)
 	require.NoError(t, loadErr)
 	logged := *got
-	logged.States = slices.DeleteFunc(slices.Clone(got.States), func(r *machine.Row) bool { // there are states that are not logged
+	logged.States = slices.DeleteFunc(slices.Clone(got.States), func(r *machine.Row) bool { // some states are not logged
 		return !slices.ContainsFunc(stored.States, func(o *machine.Row) bool { return o.ID == r.ID })
 	})
 	assert.Equal(t, s.show(&logged, nil), s.show(stored, nil), "the log says the same")
@@ -202,14 +202,14 @@ func (s *storyteller) prepare(d *datadriven.TestData) (params map[string]any, ke
 	return params, key
 }
 
-// show tells a saga; ids become the row's number in the log.
+// show formats a saga. It replaces each row ID with the row's position in the log.
 func (s *storyteller) show(got *saga.Saga, err error) string {
 	var b strings.Builder
 	if err != nil && !errors.Is(err, saga.ErrFault) {
 		fmt.Fprintf(&b, "error: %v\n", err)
 	}
 	calls := slices.Clone(s.calls)
-	if s.sorted || got.Variables["loopResult"] != nil { // calls at the same time come in any order
+	if s.sorted || got.Variables["loopResult"] != nil { // concurrent calls arrive in any order
 		slices.Sort(calls)
 	}
 	for _, c := range calls {

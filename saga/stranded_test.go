@@ -18,11 +18,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// broken is a store that fails while it is down, and whose Interrupted waits for the test.
+// broken is a store that fails while it is down. Its Interrupted method calls the hook read before it returns.
 type broken struct {
 	sagalog.Store
 	mu sync.Mutex
-	// down: nothing works. breaks: it is down as soon as it has made the next write.
+	// While down is set, all operations fail. If breaks is set, the store goes down right after its next write.
 	down, breaks bool
 	read         func()
 }
@@ -76,8 +76,8 @@ func (s *broken) Interrupted(ctx context.Context) ([]*machine.Log, error) {
 	return logs, err
 }
 
-// A saga that the engine had to give up, as the log failed for longer than the saga may last, goes on when the log works again. So
-// do those that Recover could not read.
+// If the log fails for longer than a saga's timeout, the engine has to give the saga up. That saga must continue when
+// the log works again, and so must the sagas that Recover could not read.
 func TestALongFailureOfTheLogStrandsNoSaga(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		memory := sagalog.NewMemory()
@@ -168,8 +168,8 @@ func TestRecoverLeavesWhatHasEnded(t *testing.T) {
 	}
 }
 
-// Recover may come to a saga long after it has read the log. One that another engine has taken over meanwhile, as the coordinator may
-// order after a time-out, is that engine's.
+// Recover may reach a saga long after it has read the log. In the meantime, another engine may have taken the saga
+// over, for example at the coordinator's request after a timeout. Recover must then leave the saga to that engine.
 func TestRecoverLeavesWhatAnotherEngineHasTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &broken{Store: sagalog.NewMemory()}
@@ -219,8 +219,8 @@ func TestRecoverLeavesWhatAnotherEngineHasTaken(t *testing.T) {
 	})
 }
 
-// A database that was away has let the leases of all nodes run out. Who lives keeps its sagas, and who has lost them takes over
-// from nobody.
+// During a database outage, the leases of all nodes expire. Afterwards, a live node must keep its sagas, and a node
+// that has lost its sagas must not take over from other nodes.
 func TestNodesAfterAFailureOfTheDatabase(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, err := openDB(filepath.Join(t.TempDir(), "saga.db"))
@@ -256,12 +256,13 @@ func TestNodesAfterAFailureOfTheDatabase(t *testing.T) {
 	})
 }
 
-// loner is a store of an application whose nodes take over nothing.
+// loner is the store of an application whose nodes never take over sagas.
 type loner struct{ *sagalog.SQL }
 
 func (loner) Adopt(context.Context) ([]*machine.Log, error) { return nil, nil }
 
-// Several applications may share the tables. The sagas of one that is away wait for it, or for another process that can run them.
+// Several applications may share the tables. If one application is down, its sagas must wait until it returns, or until
+// another process can run them.
 func TestSagasThatNobodyElseCanRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, err := openDB(filepath.Join(t.TempDir(), "saga.db"))
@@ -291,7 +292,7 @@ func TestSagasThatNobodyElseCanRun(t *testing.T) {
 		closed := func(e *saga.Engine, store *sagalog.SQL) {
 			ctx, cancel := context.WithCancel(context.Background())
 			cancel()
-			_ = e.Close(ctx) // stops what is under way
+			_ = e.Close(ctx) // stops the running sagas
 			require.NoError(t, store.Close())
 		}
 		e, store := shop("shop", func(ctx context.Context) { <-ctx.Done() })
@@ -335,7 +336,7 @@ type readOnly struct{ sagalog.Store }
 
 func (readOnly) Write(context.Context, *machine.Batch) error { return errDown }
 
-// Whoever takes up sagas waits only as long as the context allows, also while the log cannot be written.
+// A call that restarts sagas must return when its context ends, even while the log cannot be written.
 func TestTakingUpEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := sagalog.NewMemory()

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// local is a Store that keeps times as Seata's tables do, without their zone.
+// local is a Store that keeps times as Seata's tables do: as local times without a time zone.
 type local struct {
 	sagalog.Store
 	zone *time.Location
@@ -33,12 +33,12 @@ func (l local) Load(ctx context.Context, id string) (*machine.Log, error) {
 	return log, err
 }
 
-// TestTheEndOfSummerTime: what ran after the clocks were set back is undone first.
+// TestTheEndOfSummerTime checks that the states that ran after the clocks were set back are undone first.
 func TestTheEndOfSummerTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		berlin, err := time.LoadLocation("Europe/Berlin")
 		require.NoError(t, err)
-		time.Sleep(time.Until(time.Date(2000, 10, 29, 0, 59, 0, 0, time.UTC))) // a minute before
+		time.Sleep(time.Until(time.Date(2000, 10, 29, 0, 59, 0, 0, time.UTC))) // a minute before the clocks are set back
 		e := openEngine(t, saga.Config{Store: local{sagalog.NewMemory(), berlin}, Logger: quiet()})
 		var undone []string
 		require.NoError(t, e.Func("s", "do", func() { time.Sleep(40 * time.Second) }))

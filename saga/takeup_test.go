@@ -22,8 +22,8 @@ const outerOfOne = `{"Name": "outer", "StartState": "In", "Version": "1", "State
   "In": {"Type": "SubStateMachine", "StateMachineName": "one", "CompensateState": "Undo"},
   "Undo": {"Type": "CompensateSubMachine"}}}`
 
-// A saga in code that was recovered has its whole time again. Until that is over no other engine may take it up, whatever its
-// coordinator orders.
+// A recovered saga in code gets its full timeout again. Until that timeout expires, no other engine may take the saga
+// over, even if its coordinator requests that.
 func TestARecoveredSagaIsNotTakenFromItsEngine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := sagalog.NewMemory()
@@ -61,7 +61,8 @@ func TestARecoveredSagaIsNotTakenFromItsEngine(t *testing.T) {
 	})
 }
 
-// A machine in a machine that the log has broken off has not failed: both go on when the log works again.
+// A nested machine that was interrupted by a failure of the log has not failed. Both it and the outer machine must
+// continue when the log works again.
 func TestAFailureOfTheLogFailsNoState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &broken{Store: sagalog.NewMemory()}
@@ -84,7 +85,7 @@ func TestAFailureOfTheLogFailsNoState(t *testing.T) {
 	})
 }
 
-// A machine in a machine that was running waits for a process that has its functions, as the outer one does.
+// Like the outer machine, an interrupted nested machine must wait for a process that has its functions.
 func TestARunningMachineWaitsForItsFunctions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := sagalog.NewMemory()
@@ -119,7 +120,7 @@ func TestARunningMachineWaitsForItsFunctions(t *testing.T) {
 	})
 }
 
-// An engine whose saga another one has taken up begins nothing more, also in the sagas inside.
+// Once another engine has taken over a saga, the first engine must begin no further step, not even in a nested saga.
 func TestASagaInASagaIsTakenUp(t *testing.T) {
 	for name, store := range stores(t) {
 		t.Run(name, func(t *testing.T) {
@@ -155,7 +156,7 @@ func TestASagaInASagaIsTakenUp(t *testing.T) {
 	}
 }
 
-// Recover tells which sagas cannot be read, and goes on with the others.
+// Recover reports the sagas that it cannot read, and continues the other sagas.
 func TestAnUnreadableSaga(t *testing.T) {
 	db, err := openDB(filepath.Join(t.TempDir(), "saga.db"))
 	require.NoError(t, err)
@@ -197,8 +198,9 @@ func TestAnUnreadableSaga(t *testing.T) {
 	require.NoError(t, store.Close())
 }
 
-// An engine that was taken for dead, after a long pause of its process, for example, runs new sagas again, and those that nobody else
-// could run. It stops what another engine has taken over.
+// An engine may be presumed dead, for example after a long pause of its process. When it returns, it must run new sagas
+// again, and also its old sagas that no other engine could run. It must stop the sagas that another engine has taken
+// over.
 func TestAnEngineThatWasTakenForDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, err := openDB(filepath.Join(t.TempDir(), "saga.db"))
@@ -276,7 +278,8 @@ func resultOf(t *testing.T, flow *saga.Flow[string, string], e *saga.Engine, id 
 	return out
 }
 
-// slow is a Store of which a Load waits for something, when so many have gone before it.
+// slow is a Store that calls the hook until at the start of one Load. before is the number of earlier Loads to let
+// through.
 type slow struct {
 	sagalog.Store
 	before atomic.Int64
@@ -290,8 +293,8 @@ func (s *slow) Load(ctx context.Context, id string) (*machine.Log, error) {
 	return s.Store.Load(ctx, id)
 }
 
-// Somebody may ask for a saga, as a coordinator does when it sees the engine again, while Recover comes to it: that it seems to run then
-// is no reason to leave it.
+// A request for a saga can arrive just as Recover reaches that saga, for example from a coordinator that sees the
+// engine again. The saga then seems to be running, but Recover must come back to it later.
 func TestRecoverComesBackToWhatSomebodyAskedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &slow{Store: sagalog.NewMemory()}
@@ -310,7 +313,7 @@ func TestRecoverComesBackToWhatSomebodyAskedFor(t *testing.T) {
 		require.Error(t, dying.Close(now))
 
 		e := open(func(context.Context) {})
-		store.before.Store(1) // which finds out of what kind the saga is
+		store.before.Store(1) // the first Load only finds out the kind of the saga
 		store.until = func() {
 			_, err := e.Recover(t.Context())
 			assert.NoError(t, err)

@@ -23,13 +23,13 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// forgetful is SQLite, but the connection breaks over every so many commits. The database completes them when the next transaction
-// wants to write: readers do not see them until then.
+// forgetful is a SQLite connector whose connection breaks during every n-th commit, where n is the field every. The
+// database completes that commit only when the next transaction wants to write, so readers do not see it until then.
 type forgetful struct {
 	inner          *sqlite.Driver
 	dsn            string
 	every, commits atomic.Int64
-	// writes is locked by who writes; late has a commit to complete.
+	// writes is held by the transaction that is writing. late is the connection whose commit is still to be completed.
 	writes sync.Mutex
 	late   driver.Conn
 }
@@ -92,8 +92,8 @@ func (c *forgetfulConn) QueryContext(ctx context.Context, query string, args []d
 	return c.Conn.(driver.QueryerContext).QueryContext(ctx, query, args)
 }
 
-// Sagas share commits. When one is not answered for, each of them goes on from what
-// the log has: none is taken for another's, or left behind.
+// Several sagas share one commit. If the reply to that commit is lost, each saga must continue from the state in the
+// log. No saga may be mistaken for another engine's saga, or be abandoned.
 func TestUnansweredCommits(t *testing.T) {
 	f := &forgetful{inner: &sqlite.Driver{}, dsn: testenv.SQLite(t)}
 	db := sql.OpenDB(f)
@@ -123,7 +123,7 @@ func TestUnansweredCommits(t *testing.T) {
 	}
 	const sagas = 150
 	f.every.Store(math.MaxInt64)
-	for n := range 3 { // alone: no write of another saga makes the database complete the commit
+	for n := range 3 { // one saga at a time, so that no write of another saga makes the database complete the commit
 		f.commits.Store(int64(-n - 1))
 		start(sagas + n)
 		_, err := e.ByBusinessKey(t.Context(), fmt.Sprint(sagas+n))
@@ -132,7 +132,7 @@ func TestUnansweredCommits(t *testing.T) {
 	}
 	f.every.Store(3)
 	var all sync.WaitGroup
-	places := make(chan struct{}, 30) // several share each commit
+	places := make(chan struct{}, 30) // run sagas concurrently, so that they share commits
 	for n := range sagas {
 		places <- struct{}{}
 		all.Go(func() {
@@ -147,7 +147,7 @@ func TestUnansweredCommits(t *testing.T) {
 	assert.EqualValues(t, sagas+3, calls.Load())
 }
 
-// An engine that was taken for dead comes back even if the answer to that is lost.
+// An engine that was presumed dead must be able to rejoin, even if the reply to its first attempt is lost.
 func TestAnUnansweredReturn(t *testing.T) {
 	f := &forgetful{inner: &sqlite.Driver{}, dsn: testenv.SQLite(t)}
 	db := sql.OpenDB(f)
@@ -156,7 +156,7 @@ func TestAnUnansweredReturn(t *testing.T) {
 	store, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: db, Node: "a", Lease: time.Hour})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close()) }()
-	_, err = db.ExecContext(t.Context(), "UPDATE qiao_saga_node SET epoch = 2, alive_until = 0") // as another node does
+	_, err = db.ExecContext(t.Context(), "UPDATE qiao_saga_node SET epoch = 2, alive_until = 0") // as when another node takes over
 	require.NoError(t, err)
 	f.every.Store(1)
 	require.ErrorIs(t, store.Return(t.Context()), sagalog.ErrUnanswered)

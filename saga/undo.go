@@ -42,6 +42,8 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 	if !errors.Is(err, ErrUndoRequested) {
 		return s, err
 	}
+
+	// The request is stored. Wait for the saga's current run to end.
 	requested := err
 	wait, stop := context.WithTimeout(ctx, undoWait)
 	defer stop()
@@ -89,6 +91,7 @@ func (e *Engine) StopRetries(ctx context.Context, id string) (stopped bool, err 
 	if _, retries := e.driver.Store.(sagalog.NoticeBoard); retries {
 		return false, fmt.Errorf("saga: a %T cannot stop retries; it must implement sagalog.RetryStopper", e.driver.Store)
 	}
+	// A store without notices never schedules retries, so only check that the saga exists.
 	_, err = e.driver.Instance(ctx, id)
 	return false, err
 }

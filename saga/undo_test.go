@@ -42,7 +42,7 @@ func TestASignalAfterARollbackShipsNothing(t *testing.T) {
 			id := a.startWaiting()
 			synctest.Wait()
 			assert.ErrorIs(t, b.rollBack(id, status), saga.ErrUndoRequested)
-			require.NoError(t, a.Signal(t.Context(), id, "packed", 1, saga.SignalOptions{})) // before a has polled
+			require.NoError(t, a.Signal(t.Context(), id, "packed", 1, saga.SignalOptions{})) // before node a has polled for the undo request
 			synctest.Wait()
 			assert.Equal(t, []string{"charge", "refund 70"}, f.called())
 			assert.Equal(t, protocol.StatusRollbacked, f.status(id))
@@ -50,7 +50,8 @@ func TestASignalAfterARollbackShipsNothing(t *testing.T) {
 	}
 }
 
-// The call in flight ends first, so that its compensation gets its result and cannot overtake it.
+// A rollback waits for the call in flight, so that the compensation gets the call's result and cannot overtake the
+// call.
 func TestARollbackDuringACall(t *testing.T) {
 	for engine := range starts {
 		for call, want := range map[string][]string{"charge": {"charge", "refund 70"}, "ship": {"charge", "ship", "recall", "refund 70"}} {
@@ -130,7 +131,8 @@ func TestAMachineThatCannotBeUndoneIsNotStopped(t *testing.T) {
 	})
 }
 
-// An earlier release reads no requests, so to accept one would be a false promise.
+// An earlier release does not read undo requests. So no request may be accepted for its sagas, because the undo would
+// never happen.
 func TestNoRequestIsAcceptedForAnEarlierRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -145,7 +147,8 @@ func TestNoRequestIsAcceptedForAnEarlierRelease(t *testing.T) {
 	})
 }
 
-// That happens if an earlier release takes a saga over that has a request.
+// A saga can succeed despite a stored undo request, if an earlier release has taken it over. An explicit request must
+// then still undo the saga, but a timeout must not.
 func TestARequestWhoseSagaHasSucceeded(t *testing.T) {
 	for kind, want := range map[string][]string{"(undo)": {"charge", "ship", "recall", "refund 70"}, "(timeout)": {"charge", "ship"}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -178,7 +181,8 @@ func TestATimeOutBeforeTheDeadlineUndoesNothing(t *testing.T) {
 	})
 }
 
-// A coordinator that has not heard of the rollback still requests a commit.
+// A coordinator that has not learned of a saga's rollback still requests a commit. That request must not reverse the
+// rollback.
 func TestACommitDoesNotReverseARollback(t *testing.T) {
 	refunds := map[string]struct {
 		err  error
@@ -211,7 +215,8 @@ func TestACommitDoesNotReverseARollback(t *testing.T) {
 	}
 }
 
-// Its node may be gone without a trace, as after a Java engine's crash.
+// A commit request must not reverse a rollback that is overdue either. The saga's node may be gone without a trace, as
+// after a Java engine's crash.
 func TestACommitDoesNotReverseAnOverdueRollback(t *testing.T) {
 	for engine := range starts {
 		t.Run(engine, func(t *testing.T) {
@@ -242,7 +247,7 @@ func TestACommitDoesNotReverseAnOverdueRollback(t *testing.T) {
 	}
 }
 
-// Forward repeats a state whose compensation has failed. From then on only the repetition has to be undone.
+// Forward runs a state again after its compensation has failed. From then on, only the new run has to be undone.
 func TestARollbackEndsAfterForwardHasPassedAFailedCompensation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
@@ -284,7 +289,7 @@ func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 				}
 				return nil
 			}
-			f.branchReports = errors.New("no such branch") // the states began while the coordinator was away
+			f.branchReports = errors.New("no such branch") // the states began while the coordinator was unreachable
 			a := f.open("a")
 			id := a.start(engine)
 			synctest.Wait()

@@ -20,7 +20,7 @@ import (
 
 const inDoubtWarning = "failed with an unknown outcome and was not undone"
 
-// chargeOrInvoice succeeds even if its first step fails.
+// chargeOrInvoice returns a saga that succeeds even if its first step fails.
 func (d *deployment) chargeOrInvoice() *textFlow {
 	return saga.Code("pay", "1", func(c *saga.Context, _ string) (string, error) {
 		if _, err := saga.Step(c, "charge", d.action("charge"), d.undo("refund")); err == nil {
@@ -137,7 +137,7 @@ func TestTheUndoOfAStepInDoubtIsRetried(t *testing.T) {
 	}
 }
 
-// chargeAndShip does the same as the fleet's state machine.
+// chargeAndShip returns a saga in code that has the same steps as the fleet's state machine.
 func (d *deployment) chargeAndShip() *textFlow {
 	return saga.Code("deliver", "1", func(c *saga.Context, _ string) (string, error) {
 		if _, err := saga.Step(c, "charge", d.action("charge"), d.undo("refund")); err != nil {
@@ -342,7 +342,7 @@ func TestErrorsOfCompensateForARunningSaga(t *testing.T) {
 
 // The undo of a step in doubt runs without an owner, so the replicas have to notice each other's attempts in the log.
 func TestReplicasDoNotJoinASlowUndoOfAStepInDoubt(t *testing.T) {
-	for _, slowAttempt := range []int{2, machine.MaxAttemptRows + 2} { // the second reuses a row
+	for _, slowAttempt := range []int{2, machine.MaxAttemptRows + 2} { // in the second case, the attempt reuses a row
 		t.Run(fmt.Sprint("attempt ", slowAttempt), func(t *testing.T) {
 			onSQLite(t, func(t *testing.T, d *deployment) {
 				d.config.Preset = 2

@@ -23,7 +23,7 @@ import (
 
 const unreadWarning = "ended without receiving a signal"
 
-// handleUnread gives a flow a handler that counts as the call "unread KEY PAYLOAD".
+// handleUnread gives a flow an OnUnreadSignal handler, whose calls are recorded as "unread KEY PAYLOAD".
 func (d *deployment) handleUnread(flow *textFlow) *textFlow {
 	flow.OnUnreadSignal = func(ctx context.Context, s saga.UnreadSignal) error {
 		_, err := d.action(fmt.Sprintf("unread %s %s", s.BusinessKey, s.Payload))(ctx)
@@ -40,7 +40,8 @@ func neverWaits() *textFlow {
 	})
 }
 
-// collects is a saga that returns the payloads of its signals "paid", when none has come for five seconds.
+// collects is a saga that collects the payloads of its signals "paid". It returns them once no signal has arrived for
+// five seconds.
 func collects() *textFlow {
 	return saga.Code("collect", "1", func(c *saga.Context, _ string) (string, error) {
 		var all []string
@@ -64,8 +65,8 @@ func (n *instance) earlySignals() []saga.UnreadSignal {
 	return all
 }
 
-// sale waits for a payment, and ends a second after the wait has expired. If reserves is set, it does not begin to wait
-// before the window has passed, and is in a slow step at that moment.
+// sale returns a saga that waits for a payment, and ends a second after the wait has expired. If reserves is set, the
+// saga is in a slow step when window has passed, and only then begins to wait.
 func (d *deployment) sale(window time.Duration, reserves bool) *textFlow {
 	reserve := func(context.Context) (int, error) {
 		time.Sleep(time.Second) // a slow service, on the fake clock
@@ -241,7 +242,7 @@ func TestSignalByKey(t *testing.T) {
 		require.NoError(t, err)
 		assert.ElementsMatch(t, []string{"1", "2", "3"}, strings.Fields(got))
 
-		a.pay("k", 1, "first") // it was delivered, so the repetition is no error
+		a.pay("k", 1, "first") // the signal was delivered, so repeating it is not an error
 		assert.ErrorIs(t, a.SignalByKey(t.Context(), "k", "paid", 4, saga.SignalOptions{}), saga.ErrEnded)
 		assert.ErrorContains(t, a.SignalByKey(t.Context(), "", "paid", 4, saga.SignalOptions{}), "empty")
 		elapse(2 * time.Second)
@@ -273,7 +274,7 @@ func TestAnEarlySignalToASagaThatNeverWaits(t *testing.T) {
 	})
 }
 
-// lateLookup calls missed after the first search for a business key that finds no saga.
+// lateLookup is a store that calls the hook missed after the first lookup of a business key that finds no saga.
 type lateLookup struct {
 	sagalog.Store
 	sagalog.Lister
@@ -289,7 +290,8 @@ func (s *lateLookup) ByBusinessKey(ctx context.Context, tenant, key string) (*ma
 	return log, err
 }
 
-// signalAround sends a signal whose saga is started by start, just after the sender has looked for it in vain.
+// signalAround sends a signal by business key. It calls start to start the saga just after the sender has failed to
+// find it.
 func (d *deployment) signalAround(start func()) error {
 	store := &lateLookup{Store: d.memory, missed: start}
 	if d.memory == nil {
@@ -394,7 +396,8 @@ func TestRetriesOfAnUndoDoNotRepeatTheWarningOfAnUnreadSignal(t *testing.T) {
 	})
 }
 
-// A saga is cancelled after it has received a payment. Exactly one of the step's undo and the handler refunds it.
+// A saga is cancelled after it has received a payment. Either the step's undo or the OnUnreadSignal handler must refund
+// the payment, but not both.
 func TestAPaymentThatACancelledSagaHasReceivedIsRefunded(t *testing.T) {
 	for name, test := range map[string]struct {
 		cancelAfter time.Duration

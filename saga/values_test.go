@@ -21,8 +21,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// carrying calls a function that declares its argument, one that takes anything and a
-// service over HTTP, and then undoes all.
+// carrying is a state machine that calls a function with a typed argument, a function that accepts any value, and an
+// HTTP service. It then undoes its work.
 const carrying = `{"Name": "carrying", "StartState": "Declared", "Version": "1", "States": {
   "Declared": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "declared", "Input": ["$.[orders]"], "Output": {"declared": "$.#root"},
     "CompensateState": "Undo", "Next": "Anything"},
@@ -33,8 +33,8 @@ const carrying = `{"Name": "carrying", "StartState": "Declared", "Version": "1",
   "Different": {"Type": "Fail", "ErrorCode": "1", "Message": "x"},
   "Undo": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "undo", "Input": ["$.[declared]", "$.[anything]"]}}}`
 
-// TestValuesArrive: what an application hands to a saga keeps its type and its digits in
-// functions, over HTTP, in compensations, in sagas in code and in each kind of log.
+// TestValuesArrive checks that the values that an application passes to a saga keep their types and digits: in
+// functions, over HTTP, in compensations, in sagas in code, and in each kind of log.
 func TestValuesArrive(t *testing.T) {
 	stores := map[string]func(t *testing.T) sagalog.Store{
 		"memory":     func(*testing.T) sagalog.Store { return sagalog.NewMemory() },
@@ -60,7 +60,7 @@ func TestValuesArrive(t *testing.T) {
 
 func testMachineCarries(t *testing.T, s sagalog.Store, orders []exacttest.Order, values []any) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, err := io.Copy(w, r.Body) // which net/http calls text
+		_, err := io.Copy(w, r.Body) // net/http labels this reply as text
 		assert.NoError(t, err)
 	}))
 	defer server.Close()
@@ -99,7 +99,7 @@ func testMachineCarries(t *testing.T, s sagalog.Store, orders []exacttest.Order,
 	require.Equal(t, orders, back)
 }
 
-// carried is what a saga in code takes and gives.
+// carried is the input and the result of a saga in code.
 type carried struct {
 	Orders []exacttest.Order
 	Values []any
@@ -124,11 +124,12 @@ func testCodeCarries(t *testing.T, s sagalog.Store, orders []exacttest.Order, va
 	require.Equal(t, want, got)
 }
 
-// TestWhatAServiceDoesToItsArguments is seen by nobody else: neither the next attempt, nor who undoes it, nor another state.
+// TestWhatAServiceDoesToItsArguments checks that a service's changes to its arguments are not visible to the next
+// attempt, to the compensation, or to another state.
 func TestWhatAServiceDoesToItsArguments(t *testing.T) {
 	var charged, refunded []any
 	charge := func(order map[string]any) error {
-		total := order["total"].(int64) + 1 // and the fee
+		total := order["total"].(int64) + 1 // add a fee
 		order["total"], order["items"].([]any)[0] = total, "nothing"
 		charged = append(charged, total)
 		if len(charged) < 3 {

@@ -68,6 +68,7 @@ func AppendBatch(dst []byte, b *Batch) []byte {
 	if len(b.Notes) > 0 {
 		flags |= batchHasNote
 	}
+
 	dst = append(dst, versionOf(b.Add), flags)
 	dst = appendText(dst, b.XID)
 	dst = binary.AppendUvarint(dst, b.Revision)
@@ -100,7 +101,7 @@ func (t *Texts) DecodeBatch(data []byte) (*Batch, error) {
 	d := decoder{data: data, texts: t}
 	version := d.version()
 	flags := d.byte()
-	if flags >= batchHasNote<<1 {
+	if flags >= batchHasNote<<1 { // batchHasNote is the highest known flag.
 		d.fail("unknown flags")
 	}
 	b := &Batch{XID: d.string(), Revision: d.uvarint(), At: d.varint(), UnlockAll: flags&batchUnlocksAll != 0}
@@ -208,6 +209,7 @@ func appendName(dst []byte, g *Global) []byte {
 	return append(dst, pairs...)
 }
 
+// nameAndLabels decodes the string that appendName has written into g.Name and g.Labels.
 func (d *decoder) name(g *Global) {
 	name := d.part()
 	if i := bytes.LastIndex(name, []byte(labelsSeparator)); i >= 0 {

@@ -42,7 +42,7 @@ func drawBranch(t *rapid.T) Branch {
 	}
 }
 
-// drawList draws a list that is nil when empty, as decoding makes it.
+// drawList draws a random list. An empty list is nil, as in a decoded value.
 func drawList[T any](t *rapid.T, what string, draw func(*rapid.T) T) []T {
 	list := rapid.SliceOfN(rapid.Custom(draw), 0, 4).Draw(t, what)
 	if len(list) == 0 {
@@ -96,7 +96,7 @@ func drawState(t *rapid.T) *State {
 	}
 }
 
-// Every value survives; every truncation and every extension is refused.
+// Every value survives encoding and decoding. The decoder rejects truncated data, and data with extra bytes.
 func TestCodecRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		batch := drawBatch(t)
@@ -143,7 +143,7 @@ func fullBatch() *Batch {
 	}
 }
 
-// Logs outlive programs: these bytes were written once and must be read for ever.
+// Logs outlive the programs that wrote them, so every release must be able to read these bytes.
 func TestBatchGoldenBytes(t *testing.T) {
 	const golden = "010f103132372e302e302e313a383039313a370380a0abfef9620e02036170700167056f7264" +
 		"6572b090abfef962c0a907d0afabfef962040377687901100101010172086170703a69703a31" +
@@ -153,8 +153,8 @@ func TestBatchGoldenBytes(t *testing.T) {
 	assert.Equal(t, golden, hex.EncodeToString(data))
 }
 
-// A node of the first release reads what a log has of a step with notes: the step as ever, and
-// each note by itself.
+// A node of the first release can read the log records of a Batch with notes. The Batch has the same encoding as
+// without notes, and each note is a separate record.
 func TestPartsAreReadByTheFirstRelease(t *testing.T) {
 	step := fullBatch()
 	step.Notes = []Note{{Kind: "k", Key: "a", Value: "b"}, {Kind: "k", Key: "c", Value: "d"}}

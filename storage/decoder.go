@@ -80,6 +80,7 @@ func (d *decoder) uvarint() uint64 {
 	}
 }
 
+// varint reads a signed varint, which is zigzag-encoded as in binary.AppendVarint.
 func (d *decoder) varint() int64 {
 	u := d.uvarint()
 	return int64(u>>1) ^ -int64(u&1)
@@ -94,7 +95,7 @@ func (d *decoder) int32() int32 {
 	return int32(v)
 }
 
-// count reads the length of a list whose elements take at least size bytes.
+// listLength reads the length of a list whose elements take at least minElementBytes each.
 func (d *decoder) count(size int) int {
 	n := d.uvarint()
 	if n > uint64((len(d.data)-d.pos)/size) {

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Whatever nodes did since a moment, SequenceSince is above their ids: they went on counting, or
-// started again, with a clock that may be wrong.
+// SequenceSince is above all ids that nodes can have generated since a given time. A node may have kept counting, or
+// may have restarted with a wrong clock.
 func TestSequenceSinceIsAboveAllIDs(t *testing.T) {
 	at := time.Date(2026, 12, 21, 10, 0, 0, 0, time.UTC)
 	worker := int64(1023) << SequenceBits

@@ -43,7 +43,7 @@ func TestALabelIsSetOnce(t *testing.T) {
 	require.Empty(t, ParseLabels(`{"key":"of another program"}`))
 }
 
-// These are the bytes of version 1, in which a release without labels finds only a longer name.
+// Labels are stored in version 1 of the encoding. A release without support for labels reads them as a longer name.
 func TestStoredLabels(t *testing.T) {
 	const stored = "\x01\x00\x05h:1:7\x01\x0e\x00\x00\x00" + "\x15order \x1fqiao:key=47+11" + "\x00\x00\x00\x00\x00\x00"
 	s, err := DecodeState([]byte(stored))

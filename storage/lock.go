@@ -69,7 +69,7 @@ func CheckRows(resource, lockKey string) error {
 
 // NamesRows reports whether a lock key names any row.
 func NamesRows(lockKey string) bool {
-	// errRow stops the iteration at the first row.
+	// errRowFound stops the iteration at the first row.
 	return EachRow(lockKey, func(string, string) error { return errRow }) == errRow
 }
 
@@ -170,6 +170,7 @@ func (c *rowCollector) count(table, pk string) error {
 	return nil
 }
 
+// add appends the key of a row to c.keys, unless it is a duplicate.
 func (c *rowCollector) add(table, pk string) error {
 	start := c.text.Len()
 	c.text.WriteString(c.resource)

@@ -21,7 +21,7 @@ func TestRowKeys(t *testing.T) {
 		{"t:1_a,1_a", []RowKey{"r^^^t^^^1_a"}},
 		{"t:1;t:1;", []RowKey{"r^^^t^^^1"}},
 		{"t:a:b", []RowKey{"r^^^t^^^a:b"}},
-		// A statement that matched no row.
+		// These lock keys come from statements that matched no row.
 		{"order_tbl:", nil},
 		{"ORDER_TBL:;", nil},
 		{"t:,", nil},
@@ -34,7 +34,7 @@ func TestRowKeys(t *testing.T) {
 		{"a:;b:1", []RowKey{"r^^^b^^^1"}},
 		{";;t:,1,,2,;", []RowKey{"r^^^t^^^1", "r^^^t^^^2"}},
 		{"t: 1", []RowKey{"r^^^t^^^ 1"}},
-		// A semicolon within a primary key, and no name of the table.
+		// A primary key may contain a semicolon, and a table's name may be empty.
 		{"t:x;y,2", []RowKey{"r^^^t^^^x", "r^^^t^^^y", "r^^^t^^^2"}},
 		{":1", []RowKey{"r^^^^^^1"}},
 	} {
@@ -49,7 +49,8 @@ func TestRowKeys(t *testing.T) {
 	}
 }
 
-// Few rows are compared, many are hashed: both drop repetitions.
+// RowKeys finds duplicates by a linear search among few rows, and with a map among many rows. Both methods must remove
+// them.
 func TestRowKeysOfManyRows(t *testing.T) {
 	for _, rows := range []int{fewRows - 1, fewRows, fewRows + 1, 100} {
 		var pks []string

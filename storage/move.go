@@ -11,6 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file defines notes, and the interfaces and Batches with which storage/move copies one store into another.
+
 // Note is a small, durable key-value record that a store keeps in addition to the transactions, for example an
 // operator's account. An empty Value means that the note does not exist, so writing one deletes the note.
 type Note struct {

@@ -70,6 +70,7 @@ func SplitParticipants(all string) iter.Seq[string] {
 	}
 }
 
+// listContains reports whether name is an element of a colon-separated list.
 func hasField(list, name string) bool {
 	for field := range strings.SplitSeq(list, ":") {
 		if field == name {

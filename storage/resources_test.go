@@ -15,7 +15,7 @@ func TestUnknownResourcesMayBeAny(t *testing.T) {
 	l := Labels("").WithResources(branches)
 	require.False(t, l.MayHaveResource("stock"))
 	require.False(t, Labels("").WithResources(nil).MayHaveResource("stock"))
-	for limit := range len(l) + 1 { // at 0 it is the record of an earlier release
+	for limit := range len(l) + 1 { // A limit of 0 leaves no label, as in a record of an earlier release.
 		for _, id := range []string{"orders", secret, protocol.HideCredentials(secret)} {
 			require.True(t, l.Truncate(limit).MayHaveResource(id), "%s in %d bytes", id, limit)
 		}

@@ -149,7 +149,7 @@ type Batch struct {
 
 	// next is the precomputed state after the batch, or nil. See LeadsTo.
 	next *State
-	// from is the state from which the batch was computed, or nil. See ComputedFrom.
+	// computedFrom is the state from which the batch was computed, or nil. See ComputedFrom.
 	from *State
 }
 
@@ -255,6 +255,7 @@ func (s *State) apply(b *Batch) (*State, error) {
 	if s.Revision == 0 && b.Global == nil {
 		return nil, fmt.Errorf("%w: %s: the first batch has no global record", ErrInvalidBatch, b.XID)
 	}
+
 	next := new(State)
 	*next = *s
 	next.XID = b.XID
@@ -311,11 +312,14 @@ func (b *Batch) branches(old []Branch) ([]Branch, error) {
 		}
 		return i, nil
 	}
+
+	// The id of an added branch must not occur earlier in the list.
 	for i := len(old); i < len(branches); i++ {
 		if first, _ := find(branches[i].ID); first != i {
 			return nil, fmt.Errorf("%w: %s has branch %d already", ErrInvalidBatch, b.XID, branches[i].ID)
 		}
 	}
+
 	for _, c := range b.Change {
 		i, err := find(c.ID)
 		if err != nil {

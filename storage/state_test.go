@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// drawStep draws a batch for s whose parts name branches 1 to 4. Most parts
-// name branches that exist, as most batches must apply for a test to get far.
+// drawStep draws a random batch for s whose parts refer to branches 1 to 4. Most parts refer to existing branches,
+// because a test only reaches interesting states if most batches are valid.
 func drawStep(t *rapid.T, s State) *Batch {
 	anyID := rapid.SliceOfN(rapid.Int64Range(1, 4), 0, 2)
 	b := &Batch{XID: "a:1:9", Revision: s.Revision}
@@ -44,14 +44,14 @@ func drawStep(t *rapid.T, s State) *Batch {
 	return b
 }
 
-// A State is shared by readers while batches go on: nothing that Apply was
-// called on may change, its arrays included.
+// Readers share a State while further batches are applied. So Apply must not modify its receiver, including the backing
+// arrays of its slices.
 func TestApplyLeavesItsReceiverAlone(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var history, copies []State
 		var s State
 		for range rapid.IntRange(1, 8).Draw(t, "steps") {
-			// Room behind the branches tempts append to write there.
+			// With spare capacity, a careless append would write into the shared array.
 			s.Branches = slices.Grow(s.Branches, 4)
 			history = append(history, s)
 			copied := s
@@ -75,11 +75,12 @@ func TestApplyLeavesItsReceiverAlone(t *testing.T) {
 	})
 }
 
-// Then is what the coordinator folds waiting events with.
+// The coordinator uses Then to merge the Batches of waiting events. The merged Batch must have the same effect as both
+// Batches in turn.
 func TestThenIsBothBatchesInTurn(t *testing.T) {
 	s, err := State{}.Apply(&Batch{XID: "a:1:9", Global: &Global{ID: 9}, Add: []Branch{{ID: 1, Locked: true}, {ID: 2, Locked: true}}})
 	require.NoError(t, err)
-	// All pairs are tried, since few random ones are valid.
+	// Try all pairs, because few random pairs are valid.
 	compared := 0
 	for _, b := range everyStep(s, 1) {
 		middle, err := s.Apply(b)
@@ -87,7 +88,7 @@ func TestThenIsBothBatchesInTurn(t *testing.T) {
 		if middle.Finished() {
 			continue
 		}
-		// The second names the same branch, another one, or the one that the first adds.
+		// The second batch refers to the same branch, to another branch, or to the branch that the first batch adds.
 		for _, next := range slices.Concat(everyStep(middle, 1), everyStep(middle, 2), everyStep(middle, 11)) {
 			want, err := middle.Apply(next)
 			if err != nil || reorders(b, next) {
@@ -103,7 +104,8 @@ func TestThenIsBothBatchesInTurn(t *testing.T) {
 	require.Greater(t, compared, 5000)
 }
 
-// everyStep returns a batch for s with each combination of parts. They concern the branch id, and add id+10.
+// everyStep returns one batch for s for each combination of parts. The batches change, unlock or remove branch id, and
+// add branch id+10.
 func everyStep(s State, id int64) []*Batch {
 	data := fmt.Sprint(s.Revision)
 	steps := []*Batch{{XID: s.XID, Revision: s.Revision}}
@@ -127,8 +129,8 @@ func everyStep(s State, id int64) []*Batch {
 	return steps
 }
 
-// reorders reports whether the parts of b and next, put together, would take effect in another order: what b releases
-// or removes must not concern what next adds.
+// reorders reports whether merging b and next could change the order in which their parts take effect. That is the case
+// if b unlocks or removes branches, and next adds a branch.
 func reorders(b, next *Batch) bool {
 	return len(next.Add) > 0 && (b.UnlockAll || len(b.Unlock)+len(b.Remove) > 0)
 }

@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// comparing is a coordinator that accepts checked transactions, and finds a mismatch in the first commits.
+// checkingCoordinator is a coordinator that accepts checked transactions, and reports a mismatch for the first few
+// commits.
 type comparing struct {
 	*recorder
 	mismatches int
@@ -79,7 +80,7 @@ func TestACheckedTransactionNeedsACoordinatorThatCompares(t *testing.T) {
 	assert.Equal(t, []string{"begin 1 ", "rollback 1"}, r.calls)
 }
 
-// slowWrite begins a write of the scope, and returns a function that ends it a second later.
+// slowWrite starts a write in the scope of ctx, and returns a function that finishes the write after a second.
 func slowWrite(ctx context.Context) func(context.Context) error {
 	op, err := inflight.ScopeOf(ctx).StartWrite(xid.FromContext(ctx), "the credit")
 	return func(context.Context) error {

@@ -28,7 +28,8 @@ func (t *Tx) Commit(ctx context.Context) error {
 	done := t.work.Decide(ctx)
 	defer done()
 	err := withPointer(t.commit(ctx, t.requestCommit))
-	// before stopTasks, or a cancelled task that calls Rollback would run the hooks with its cancelled context
+	// The hooks must complete before stopTasks. Otherwise a cancelled task that calls Rollback would run them with its
+	// cancelled context.
 	t.complete(ctx, err)
 	if t.hasEnded() {
 		t.stopTasks(ctx)
@@ -96,6 +97,7 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 		}
 		return t.applyVerdict(ctx, check, outcome)
 	case !certainlyNotCommitted(err) || t.commitSent():
+		// This request or an earlier one may have committed the transaction.
 		t.apply(requestSent)
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
@@ -118,6 +120,7 @@ func (t *Tx) requestLastCommit(ctx context.Context) error {
 		// deadline.
 		return err
 	}
+
 	// The first request may still arrive, so repeat the commit instead of rolling back. Not every coordinator
 	// serializes a commit and a rollback that race.
 	ctx, cancel := withGracePeriod(ctx)

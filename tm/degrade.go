@@ -35,8 +35,8 @@ func (d DegradeCheck) withDefaults() DegradeCheck {
 	return d
 }
 
-// degrade implements DegradeCheck. It counts failures and responses to decide whether the Manager is degraded. A nil
-// *degrade never degrades.
+// degradeTracker implements DegradeCheck. It counts failures and responses to decide whether the Manager is degraded. A
+// nil *degradeTracker never degrades.
 type degrade struct {
 	check DegradeCheck
 	log   *slog.Logger
@@ -54,6 +54,7 @@ func newDegrade(check *DegradeCheck, log *slog.Logger) *degrade {
 	return &degrade{check: check.withDefaults(), log: log}
 }
 
+// isDegraded reports whether the Manager is in degraded mode.
 func (d *degrade) active() bool {
 	if d == nil {
 		return false
@@ -111,6 +112,7 @@ func (m *Manager) Probe(ctx context.Context) {
 	}
 }
 
+// probe begins and commits an empty transaction, to test whether a coordinator responds.
 func (m *Manager) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.degrade.check.Period)
 	defer cancel()

@@ -125,8 +125,8 @@ func commitOutcome(x string, status protocol.GlobalStatus) error {
 	return &Outcome{XID: x, Asked: "commit", Status: status, kinds: kinds}
 }
 
-// forgotten returns the error for a commit of a transaction that the coordinator does not know, but may have committed
-// after an earlier request.
+// forgottenOutcome returns the error for a commit of a transaction that the coordinator does not know, but may have
+// committed after an earlier request.
 func forgotten(x string) error {
 	return &Outcome{XID: x, Asked: "commit", Status: protocol.StatusFinished, kinds: []error{ErrNotFound, ErrOutcomeUnknown}}
 }
@@ -134,7 +134,7 @@ func forgotten(x string) error {
 // rollbackOutcome converts the status in a rollback response to an error. It returns nil if the transaction has rolled
 // back or is rolling back.
 //
-// asked is true if a commit request may have been carried out. It matters when the coordinator does not know the
+// commitSent is true if a commit request may have been carried out. It matters when the coordinator does not know the
 // transaction: without a commit request the transaction must have been rolled back, but with one its outcome is
 // unknown.
 func rollbackOutcome(x string, status protocol.GlobalStatus, asked bool) error {

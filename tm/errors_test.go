@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// TestOutcomes lists what Run makes of every status, asked for commit and for
-// rollback. nil is success.
+// TestOutcomes lists the errors that Run returns for every status, in response to a commit and to a rollback. nil means
+// success.
 func TestOutcomes(t *testing.T) {
 	type kinds []error
 	unknown := kinds{tm.ErrOutcomeUnknown}

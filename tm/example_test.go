@@ -48,7 +48,7 @@ func ExampleManager_Run() {
 	// status: Rollbacked
 }
 
-// A hook sends a mail only if the transaction commits.
+// A hook sends an email only if the transaction commits.
 func ExampleAddHook() {
 	ctx := context.Background()
 	coordinator, err := servertest.NewServer() // in production: qiao server
@@ -72,8 +72,7 @@ func ExampleAddHook() {
 	// <nil>
 }
 
-// A business error need not roll back, and an audit record must stay whatever
-// becomes of the order.
+// A business error need not cause a rollback, and an audit record must persist regardless of the order's outcome.
 func ExampleOptions() {
 	ctx := context.Background()
 	coordinator, err := servertest.NewServer() // in production: qiao server
@@ -90,11 +89,11 @@ func ExampleOptions() {
 	errEmpty := errors.New("nothing in the basket")
 	err = c.TM().Run(ctx, tm.Options{Name: "order", NoRollbackFor: []tm.ErrorRule{tm.Is(errEmpty)}},
 		func(ctx context.Context) error {
-			audit := func(ctx context.Context) error { return nil } // SQL with ctx
+			audit := func(ctx context.Context) error { return nil } // run SQL with this ctx here
 			if err := c.TM().Run(ctx, tm.Options{Name: "audit", Propagation: tm.RequiresNew}, audit); err != nil {
 				return err
 			}
-			return errEmpty // committed all the same
+			return errEmpty // the transaction still commits
 		})
 	fmt.Println(err)
 	// Output: nothing in the basket

@@ -19,8 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// recording is a hook that writes into a recorder, and where it is called: with
-// the transaction or without.
+// recording returns a hook that records each of its calls in r, and whether the call's context carried the transaction.
 func recording(r *recorder, prefix string) tm.Hook {
 	note := func(step string) func(context.Context, tm.Info) {
 		return func(ctx context.Context, t tm.Info) {
@@ -141,7 +140,7 @@ func TestHooksOfATxThatNeedsNoRun(t *testing.T) {
 	assert.Equal(t, "before commit inside; commit 1; completed false; commit 1; after commit; commit 1", strings.Join(r.calls, "; "))
 }
 
-// Its caller has been told that the transaction is rolled back.
+// Once Commit has reported a rollback to its caller, a repeated Commit must not commit the transaction.
 func TestACommitThatTurnedIntoARollbackStaysOne(t *testing.T) {
 	r := newRecorder()
 	tx, err := tm.NewManager(r, tm.Config{Hooks: []tm.Hook{recording(r, "")}}).Begin(t.Context(), tm.Options{})
@@ -158,7 +157,7 @@ func TestACommitThatTurnedIntoARollbackStaysOne(t *testing.T) {
 		strings.Join(r.calls, "; "))
 }
 
-// guard lets transactions in while it has places.
+// guard admits transactions as long as it has free places.
 type guard struct {
 	places int
 	errs   []error
@@ -186,7 +185,7 @@ func TestTheGuardRefuses(t *testing.T) {
 		assert.ErrorIs(t, err, tm.ErrProtected)
 		assert.ErrorIs(t, err, errBusy)
 		assert.ErrorContains(t, err, "second")
-		return m.Run(ctx, tm.Options{}, func(context.Context) error { return nil }) // joins: not asked
+		return m.Run(ctx, tm.Options{}, func(context.Context) error { return nil }) // joins the transaction, so the guard is not asked
 	}))
 	assert.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(context.Context) error { return errBusiness }), errBusiness)
 	assert.Panics(t, func() { _ = m.Run(t.Context(), tm.Options{}, func(context.Context) error { panic("boom") }) })
@@ -272,7 +271,7 @@ func TestProbeWithoutADegradeCheckEndsAtOnce(t *testing.T) {
 	assert.False(t, m.Degraded())
 }
 
-// statuses answers one status after the other.
+// statusSequence is a coordinator that replies to status queries with one status after another.
 type statuses struct {
 	*recorder
 	left []protocol.GlobalStatus

@@ -70,6 +70,7 @@ func (t *Tx) without(ctx context.Context) context.Context {
 	return ctx
 }
 
+// beforeCommit calls the BeforeCommit callbacks of hooks.
 func (t *Tx) beforeCommit(ctx context.Context, hooks []Hook) {
 	if t.completed.Load() && t.rollbackOnly.Load() != nil {
 		return // this is a repeated Commit that cannot succeed
@@ -77,6 +78,7 @@ func (t *Tx) beforeCommit(ctx context.Context, hooks []Hook) {
 	t.manager.notify(hooks, "before commit", func(h Hook) func() { return bind(t.within(ctx), h.BeforeCommit, t.info()) })
 }
 
+// beforeRollback calls the BeforeRollback hooks, unless the transaction has already completed.
 func (t *Tx) beforeRollback(ctx context.Context) {
 	if t.completed.Load() {
 		return // this is a repeated or deferred Rollback
@@ -133,6 +135,7 @@ func (t *Tx) complete(ctx context.Context, err error) {
 	t.manager.callHook("guard", func() { t.exit(err) })
 }
 
+// rollbackInProgress reports whether s means that the rollback is decided, but some branches have not finished it.
 func rollbackInProgress(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying,

@@ -6,9 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
-// entries maps sentinel errors to their entries in the manual's error reference. An error message ends with a "pointer"
-// to the first entry that matches, so the order matters. Errors that forbid a retry come first. After them, a cause
-// comes before its effect: a mismatch, for example, also matches ErrRolledBack.
+// errorDocs maps sentinel errors to their entries in the manual's error reference. An error message ends with a link to
+// the first entry that matches, so the order matters. Errors that forbid a retry come first. After them, a cause comes
+// before its effect: a mismatch, for example, also matches ErrRolledBack.
 var entries = errdoc.Table{
 	{Sentinel: ErrCommitted, Entry: errdoc.Committed},
 	{Sentinel: ErrHeuristic, Entry: errdoc.Heuristic},
@@ -24,16 +24,16 @@ var entries = errdoc.Table{
 	{Sentinel: ErrRolledBack, Entry: errdoc.RolledBack},
 }
 
-// withPointer appends a pointer to the error reference to the message of an error from this package. Do not pass it the
+// withDocLink appends a link to the error reference to the message of an error from this package. Do not pass it the
 // error of Run's function, because callers may compare that error with ==.
 func withPointer(err error) error {
 	if _, ok := err.(*Outcome); ok {
-		// Outcome.Error adds the pointer itself. Leave it unwrapped, so that type assertions work.
+		// Outcome.Error adds the link itself. Leave the error unwrapped, so that type assertions work.
 		return err
 	}
 	return entries.Wrap(err)
 }
 
-// join combines errors for the application, like errors.Join. The message has only one pointer to the error reference,
-// even if several of the errors have one.
+// joinErrors combines errors for the application, like errors.Join. The message has only one link to the error
+// reference, even if several of the errors have one.
 func join(errs ...error) error { return withPointer(errors.Join(errs...)) }

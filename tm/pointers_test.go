@@ -27,7 +27,7 @@ func requirePointer(t *testing.T, err error, anchor string) {
 }
 
 func TestErrorsOfRunPointToTheirEntries(t *testing.T) {
-	// statementErr already has a pointer, as the error of a statement has.
+	// statementErr already has a link to the error reference, like the error of a real statement.
 	statementErr := errdoc.Unsupported.Wrap(errBusiness)
 	succeed := func(context.Context) error { return nil }
 	fail := func(context.Context) error { return statementErr }

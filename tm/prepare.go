@@ -35,9 +35,9 @@ func (t *Tx) prepare(ctx context.Context) error {
 	}
 }
 
-// finishPreparing returns the hooks that were added while prepare waited; seen is the number of hooks before the wait.
-// If there are none, it moves the transaction to the prepared state. Both happen under one lock, so that AddHook cannot
-// accept a hook that would never run.
+// finishPreparing returns the hooks that were added while prepare waited; knownHooks is the number of hooks before the
+// wait. If there are none, it moves the transaction to the prepared state. Both happen under one lock, so that AddHook
+// cannot accept a hook that would never run.
 func (t *Tx) finishPreparing(seen int) (added []Hook) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,6 +76,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	if err := t.whyNotCommit(ctx); err != nil {
 		return err
 	}
+
 	failures, unfinished := t.work.Seal(ctx, t.deadline())
 	if t.work.Waited() {
 		t.manager.waited.Do(func() {
@@ -84,12 +85,15 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 				"name", t.name, "xid", t.xid, "business_key", t.key)
 		})
 	}
+
+	// A failed write always prevents the commit. A failed call does so only with RollbackOnFailedCall.
 	if failures.Write == nil && t.manager.cfg.RollbackOnFailedCall {
 		failures.Write = failures.Call
 	}
 	if failures.Write != nil {
 		t.rollbackOnly.CompareAndSwap(nil, &failures.Write)
 	}
+
 	t.awaitTasks(ctx, t.work.Wait) // an awaited call may have failed the scope
 	if unfinished != nil {
 		return errors.Join(t.whyNotCommit(ctx), unfinished)
@@ -127,7 +131,7 @@ func (t *Tx) whyNotCommit(ctx context.Context) error {
 		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)
 	}
 	if err := whyEnded(ctx); err != nil {
-		// remember it, so that a Commit retried with another context also rolls back
+		// Remember the cause, so that a Commit retried with another context also rolls back.
 		t.rollbackOnly.CompareAndSwap(nil, new(err))
 		return fmt.Errorf("%s is rolled back: %w", t.xid, err)
 	}

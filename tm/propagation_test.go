@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Every kind of propagation, outside of a transaction and inside of one.
+// TestEveryPropagation tests every kind of propagation, both outside and inside of a transaction.
 func TestEveryPropagation(t *testing.T) {
 	const enclosing = "tc:8091:77"
 	for _, c := range []struct {
@@ -60,7 +60,7 @@ func TestSuspendAndResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRecorder()
 		m := tm.New(r)
-		later := t.Context() // a context that knows of nothing
+		later := t.Context() // a context without a transaction
 		tx, err := m.Begin(t.Context(), tm.Options{Timeout: time.Second})
 		require.NoError(t, err)
 		bound, cancel := tx.Bind(t.Context())
@@ -92,7 +92,8 @@ func TestSuspendAndResume(t *testing.T) {
 	})
 }
 
-// What a try, or a state of a saga, writes is taken back by the application's own functions. AT would undo it a second time.
+// The application's own functions undo the writes of a TCC try or a saga state. If Resume lost the branch type, AT
+// would undo those writes a second time.
 func TestAResumedTransactionKeepsItsBranchType(t *testing.T) {
 	try := func(ctx context.Context) error {
 		ctx = xid.WithBranchType(ctx, xid.TypeTCC)
@@ -107,7 +108,8 @@ func TestAResumedTransactionKeepsItsBranchType(t *testing.T) {
 	require.NoError(t, try(xid.NewContext(t.Context(), "tc:8091:9")), "a transaction of another process")
 }
 
-// A cancel works outside of the transaction, but for it: otherwise it would wait for rows that the transaction itself has locked.
+// A TCC cancel works outside of its transaction, but on its behalf. Otherwise it would wait for rows that the
+// transaction itself has locked.
 func TestWhatACancelDoesBelongsToItsTransaction(t *testing.T) {
 	const canceled = "tc:8091:9"
 	ctx := xid.Settling(t.Context(), canceled)
@@ -157,7 +159,8 @@ func TestRollbackRules(t *testing.T) {
 	}
 }
 
-// Who runs a transaction again after a locked row, as docs/transactions.md says, would do twice what has committed.
+// A caller that retries after a lock conflict, as docs/transactions.md recommends, would repeat the committed work. So
+// the error must not match a retryable error if the transaction may have committed.
 func TestAnErrorThatCommitsDoesNotSayTryAgain(t *testing.T) {
 	locked := fmt.Errorf("points: %w", tm.ErrLockConflict)
 	away := fmt.Errorf("points: %w", &tm.Unavailable{Op: "register branch", Cause: errBusiness})
@@ -173,7 +176,7 @@ func TestAnErrorThatCommitsDoesNotSayTryAgain(t *testing.T) {
 		{tm.Options{RollbackFor: named}, locked, protocol.StatusCommitFailed, false},
 		{tm.Options{RollbackFor: named}, locked, protocol.StatusUnKnown, false},
 		{tm.Options{RollbackFor: named}, locked, protocol.StatusRollbacked, true},
-		{tm.Options{NoRollbackFor: []tm.ErrorRule{tm.Is(tm.ErrLockConflict)}}, locked, protocol.StatusCommitted, true}, // as the program asks
+		{tm.Options{NoRollbackFor: []tm.ErrorRule{tm.Is(tm.ErrLockConflict)}}, locked, protocol.StatusCommitted, true}, // the program explicitly lets this error commit
 	} {
 		r := newRecorder()
 		r.commit = c.commit

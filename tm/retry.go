@@ -50,12 +50,14 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		}
 		switch {
 		case errors.As(unfinished, new(*Outcome)):
+			// The rollback did not end as decided, so changes of this attempt may remain.
 			return join(nonRetryable(err), unfinished)
 		case unfinished != nil:
 			return join(err, unfinished)
 		case !again:
 			return err
 		}
+
 		from.earlier = tx.attempts()
 		delay := backoff.Delay(n, first, max(first, maxRetryGrowth*first))
 		select {

@@ -66,7 +66,7 @@ func TestRetriesBackOffUntilTheContextEnds(t *testing.T) {
 	})
 }
 
-// reporter is a recorder with its own answers to status queries.
+// statusReporter is a recorder whose replies to status queries come from a function.
 type reporter struct {
 	*recorder
 	status func() protocol.GlobalStatus

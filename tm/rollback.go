@@ -96,8 +96,8 @@ func isSlow(err error) bool {
 	return (errors.Is(err, context.DeadlineExceeded) || errors.As(err, &late) && late.Timeout()) && !errors.Is(err, ErrLockConflict)
 }
 
-// rollback sends the rollback request for transaction x, allowing it rollbackWait after ctx has ended. asked is true if
-// a commit request may have been carried out (see state.commitSent).
+// sendRollback sends the rollback request for transaction x. The request may continue for rollbackGracePeriod after ctx
+// has ended. commitSent is true if a commit request may have been carried out (see state.commitSent).
 func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status protocol.GlobalStatus, conflict, err error) {
 	ctx, cancel := withGracePeriod(ctx)
 	defer cancel()

@@ -82,6 +82,7 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 	}
 	switch opts.Propagation {
 	case Required, RequiresNew, Nested:
+		// These depend on the context, and are handled below.
 	case Supports:
 		return fn(ctx)
 	case NotSupported:
@@ -99,6 +100,7 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 	default:
 		return fmt.Errorf("run global transaction %q: unknown propagation %d", opts.Name, opts.Propagation)
 	}
+
 	switch {
 	case inside != "" && opts.Propagation == Required:
 		return fn(ctx)
@@ -119,6 +121,7 @@ const afterDeadline = 5 * time.Second
 func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func(ctx context.Context) error) (_ *Tx, err error) {
 	ctx, span := tracing.Start(ctx, "global transaction "+opts.Name, "")
 	defer func() { tracing.End(span, err) }()
+
 	longest := time.Duration(math.MaxInt64)
 	if end, ok := ctx.Deadline(); ok {
 		longest = max(time.Until(end.Add(afterDeadline)), afterDeadline)
@@ -129,6 +132,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	}
 	tracing.SetXID(span, tx.XID())
 	tracing.SetBusinessKey(span, opts.BusinessKey)
+
 	decided := false
 	defer func() {
 		if !decided { // fn or an ErrorRule panicked or called runtime.Goexit; the unwinding continues after this function
@@ -139,6 +143,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 		tx.stopTasks(ctx)
 		tx.complete(ctx, err)
 	}()
+
 	bound, cancel := tx.Bind(ctx)
 	defer cancel()
 	inside := &usageTracker{Context: bound}

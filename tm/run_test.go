@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// recorder is a Coordinator that answers as told and keeps what it was asked.
+// recorder is a Coordinator that returns scripted results, and records its requests.
 type recorder struct {
 	mu       sync.Mutex
 	calls    []string
@@ -98,7 +98,8 @@ func TestRunCommitsOnNilAndRollsBackOnError(t *testing.T) {
 	assert.Equal(t, tm.DefaultTimeout, r.timeout)
 }
 
-// A function that passes another context on changes data outside of the transaction. Nothing fails, but the log tells.
+// A function that passes on the wrong context changes data outside of the transaction. Nothing fails, but Run logs a
+// warning.
 func TestATransactionThatNothingTakesPartIn(t *testing.T) {
 	var log strings.Builder
 	run := func(m *tm.Manager, fn func(ctx context.Context)) {
@@ -130,7 +131,7 @@ func TestRunTellsBothErrorsWhenRollbackFails(t *testing.T) {
 	assert.ErrorContains(t, err, "tc:8091:1")
 }
 
-// teller is a coordinator that knows of a conflict.
+// conflictReporter is a coordinator that reports a lock conflict with every rollback.
 type teller struct{ *recorder }
 
 func (r teller) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
@@ -138,7 +139,8 @@ func (r teller) RollbackTelling(ctx context.Context, x string) (status protocol.
 	return status, fmt.Errorf("row 1: %w", tm.ErrLockConflict), err
 }
 
-// Who runs a transaction again after a conflict would do twice what could not be undone.
+// If the rollback has failed, the error must not match ErrLockConflict. A caller that retries would repeat the work
+// that could not be undone.
 func TestAConflictIsToldOnlyIfAllIsRolledBack(t *testing.T) {
 	for status, again := range map[protocol.GlobalStatus]bool{
 		protocol.StatusRollbacked: true, protocol.StatusRollbackRetrying: true,
@@ -154,7 +156,8 @@ func TestAConflictIsToldOnlyIfAllIsRolledBack(t *testing.T) {
 	}
 }
 
-// A conflict with the transaction itself is no reason to run it again. The function's other errors can still be told.
+// A conflict with the transaction itself is no reason to retry, so the error must not match ErrLockConflict. The
+// function's other errors must still match.
 func TestAConflictWithItself(t *testing.T) {
 	err := tm.New(newRecorder()).Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", errBusiness, &rm.LockConflict{Holder: xid.FromContext(ctx)})
@@ -202,9 +205,8 @@ func TestACommitWithoutAnAnswer(t *testing.T) {
 	}
 }
 
-// TestOnceAskedOnlyTheCoordinatorKnows: after a commit request that may have been
-// carried out, nothing that this process sees for itself says how the
-// transaction ends: not its time-out, a mark or its context.
+// After a commit request that may have been carried out, only the coordinator knows the outcome. The timeout, a
+// rollback-only mark and the context in this process prove nothing.
 func TestOnceAskedOnlyTheCoordinatorKnows(t *testing.T) {
 	lost := &tm.Unavailable{Op: "commit", Cause: errors.New("connection reset")}
 	for name, firstErr := range map[string]error{"lost": lost, "answered": nil} {
@@ -241,7 +243,7 @@ func TestOnceAskedOnlyTheCoordinatorKnows(t *testing.T) {
 	}
 }
 
-// TestACommitThatWasNotCarriedOut leaves the decision here.
+// After a commit request that was certainly not carried out, this process can still decide the outcome.
 func TestACommitThatWasNotCarriedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRecorder()
@@ -303,7 +305,7 @@ func TestRunRollsBackOnPanicWhichContinuesWithItsStack(t *testing.T) {
 	})
 }
 
-// A rule that panics must not leave the rows locked until the time-out.
+// A rule that panics must not leave the rows locked until the timeout.
 func TestRunRollsBackWhenARulePanics(t *testing.T) {
 	r := newRecorder()
 	explodes := []tm.ErrorRule{func(error) bool { panic("boom") }}
@@ -389,7 +391,7 @@ func TestNestedPanicRulesOutCommit(t *testing.T) {
 	assert.Equal(t, []string{"begin 1 ", "rollback 1"}, r.calls)
 }
 
-// A part that fails as its Options allow does not rule the commit out.
+// A Nested function whose error is exempt under its own rollback rules must not prevent the commit.
 func TestNestedHeedsTheRulesOfErrors(t *testing.T) {
 	for _, c := range []struct {
 		part tm.Options
@@ -455,7 +457,7 @@ func TestTimeOutEndsTheContextAndTurnsCommitIntoRollback(t *testing.T) {
 		err := m.Run(t.Context(), tm.Options{Timeout: time.Second}, func(ctx context.Context) error {
 			<-ctx.Done()
 			assert.ErrorIs(t, context.Cause(ctx), tm.ErrTimedOut)
-			return nil // does not notice
+			return nil // the function ignores the timeout
 		})
 		assert.ErrorIs(t, err, tm.ErrTimedOut)
 		err = m.Run(t.Context(), tm.Options{Timeout: time.Second}, func(ctx context.Context) error {
@@ -473,7 +475,7 @@ func TestCancellationRollsBackWithinABound(t *testing.T) {
 		r := newRecorder()
 		r.onEnd = func(ctx context.Context) error {
 			require.NoError(t, ctx.Err(), "the rollback outlives the cancellation")
-			<-ctx.Done() // a coordinator that is away
+			<-ctx.Done() // simulates an unreachable coordinator
 			return &tm.Unavailable{Op: "rollback", Cause: ctx.Err()}
 		}
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -491,7 +493,7 @@ func TestCancellationRollsBackWithinABound(t *testing.T) {
 	})
 }
 
-// A rollback waits for a coordinator that stands still as long as its caller does, and a little longer.
+// A rollback waits for a stalled coordinator as long as its caller's context lasts, plus a grace period.
 func TestARollbackWaitsAsLongAsItsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const still = 15 * time.Second
@@ -527,7 +529,8 @@ func TestOptionsAreChecked(t *testing.T) {
 	assert.Equal(t, 2*time.Millisecond, r.timeout, "rounded up: the wire has milliseconds")
 }
 
-// Nobody can commit a transaction whose caller's time is over, and its process may be gone: the coordinator need not wait for longer.
+// After the caller's deadline, the transaction can no longer commit, and its process may be gone. So the coordinator's
+// timeout need not be much longer than that deadline.
 func TestADeadlineBoundsTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRecorder()

@@ -31,8 +31,8 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 	idle, cancel := context.WithTimeout(ctx, idleTxWait)
 	defer cancel()
 	var interrupted atomic.Bool
+	// Repeat until no transaction is open, because an open Run may begin inner transactions.
 	for open := m.open.list(); len(open) > 0; open = m.open.list() {
-		// repeat, because an open Run may begin inner transactions
 		var waits sync.WaitGroup
 		for _, t := range open {
 			waits.Go(func() {
@@ -50,7 +50,7 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 }
 
 // shutdown waits for the transaction to end, and rolls it back if it does not. The wait lasts until ctx ends if a Run
-// or Commit is in progress, and otherwise until idle ends. It returns false if ctx ended while the transaction was
+// or Commit is in progress, and otherwise until idleCtx ends. It returns false if ctx ended while the transaction was
 // running.
 func (t *Tx) shutdown(ctx, idle context.Context, cause error) bool {
 	defer t.end()
@@ -61,9 +61,11 @@ func (t *Tx) shutdown(ctx, idle context.Context, cause error) bool {
 	if running && t.awaitEnd(ctx) {
 		return true
 	}
+
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortWait)
 	defer cancel()
 	if !t.setRollbackOnly(cause) {
+		// It is too late to prevent the commit request, so only wait for the transaction to end.
 		return t.awaitEnd(grace) || t.awaitEnd(ctx)
 	}
 	if _, err := t.manager.coordinator.Rollback(t.manager.withCause(grace, cause), t.xid); err != nil {

@@ -105,6 +105,7 @@ func (t *Tx) current() (state, protocol.GlobalStatus) {
 	return t.state, t.status
 }
 
+// commitSent reports whether a commit request for t may have been carried out.
 func (t *Tx) commitSent() bool {
 	s, _ := t.current()
 	return s.commitSent()

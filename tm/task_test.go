@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// lingering counts the tasks that run until their context ends, and then need a while to clean up.
+// lingering counts running tasks. Each task runs until its context ends, and then needs some time to clean up.
 type lingering struct {
 	running atomic.Int32
 	cleanup time.Duration
@@ -140,7 +140,8 @@ func TestATaskThatIgnoresItsContext(t *testing.T) {
 	}
 }
 
-// watchedTx begins a transaction whose hooks take a moment each, and then check their context. It logs no warning.
+// watchedTx begins a transaction whose hooks wait briefly, and then check that their context has not ended. The
+// transaction must log no warning.
 func watchedTx(t *testing.T) (*tm.Tx, context.Context) {
 	check := func(ctx context.Context, _ tm.Info) {
 		<-time.After(time.Millisecond)

@@ -135,8 +135,7 @@ type Tx struct {
 	// coordinator's.
 	started time.Time
 	exit    func(error) // returned by Guard.Enter, or a no-op
-	// work is the transaction's scope. It tracks the goroutines, writes and calls that this process runs in the
-	// transaction.
+	// scope tracks the goroutines, writes and calls that this process runs in the transaction.
 	work *inflight.Scope
 	origin
 	// ended is closed by untrack.
@@ -149,8 +148,8 @@ type Tx struct {
 	// running is true while a Run or Commit is in progress. That call will end the transaction, so Shutdown waits
 	// longer for it.
 	running atomic.Bool
-	// notified is set once the AfterCommit or AfterRollback hooks are called. completed is set once the AfterCompletion
-	// hooks and the Guard's exit function are called. Either may happen first.
+	// decisionNotified is set once the AfterCommit or AfterRollback hooks are called. completed is set once the
+	// AfterCompletion hooks and the Guard's exit function are called. Either may happen first.
 	notified, completed atomic.Bool
 
 	// mu guards the fields below. It is never held during a request or a hook.
@@ -187,7 +186,7 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 	return t, nil
 }
 
-// beginCapped validates opts and begins a transaction whose timeout is at most longest. Run sets that limit from its
+// beginCapped validates opts and begins a transaction whose timeout is at most maxTimeout. Run sets that limit from its
 // context's deadline, after which it could not commit anyway. keepAlive makes the client send keep-alives for the
 // transaction (see Config.RollbackIfGone).
 func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration, keepAlive bool, from origin) (*Tx, error) {
@@ -203,6 +202,8 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 		return nil, fmt.Errorf("begin global transaction %q: business key %.40q of %d bytes: want UTF-8 of at most %d bytes",
 			opts.Name, key, len(key), protocol.MaxBusinessKey)
 	}
+
+	// Round the timeout up to a whole millisecond.
 	timeout = (min(timeout, longest) + time.Millisecond - 1).Truncate(time.Millisecond)
 	t := &Tx{
 		manager: m, name: opts.Name, key: opts.BusinessKey, timeout: timeout, origin: from,
@@ -231,6 +232,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		t.exit = exit
 	}
 	m.notify(t.hooks, "before begin", func(h Hook) func() { return bind(ctx, h.BeforeBegin, t.info()) })
+
 	t.started = time.Now()
 	t.ended = make(chan struct{})
 	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}, RetryOf: t.earlier.LastXID, Inside: t.inside}
@@ -242,12 +244,14 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	if err != nil {
 		return err
 	}
+
 	t.xid = x
 	t.work = inflight.OpenWith(x, inflight.Settings{
 		Checked: m.cfg.Checked, IgnoreCalls: m.cfg.IgnoreRunningCalls, Safeguards: m.safeguards, BusinessKey: t.key, Earlier: t.earlier,
 	})
 	t.running.Store(true)
 	m.open.add(t)
+
 	err = m.refusal(ctx) // check again: a Shutdown that began meanwhile may have missed this transaction
 	if check.Checked && !check.Compared {
 		err = errCannotCheck
@@ -256,7 +260,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		defer t.end()
 		grace, cancel := context.WithTimeout(ctx, abortWait)
 		defer cancel()
-		// the transaction is empty, so it is harmless if this fails and it times out
+		// The transaction is empty, so it is harmless if this request fails and the transaction times out.
 		_, _ = m.coordinator.Rollback(m.withCause(grace, err), x)
 		return err
 	}
@@ -284,7 +288,7 @@ type txKey struct{}
 // timeout with the cause ErrTimedOut. cancel releases the context's timer, and does not affect the transaction.
 func (t *Tx) Bind(ctx context.Context) (bound context.Context, cancel context.CancelFunc) {
 	ctx, cancel = context.WithDeadlineCause(ctx, t.deadline(), ErrTimedOut)
-	return t.within(ctx), cancel // within must be the outer context, or package connwait would not see the calls of Done
+	return t.within(ctx), cancel // contextInside must wrap the deadline, or package connwait would not see the calls of Done
 }
 
 func (t *Tx) deadline() time.Time { return t.started.Add(t.timeout) }
@@ -307,6 +311,7 @@ func SetRollbackOnly(ctx context.Context, cause error) bool {
 	return t != nil && t.setRollbackOnly(cause)
 }
 
+// setRollbackOnly marks t rollback-only, and reports whether it was still active. The first cause is kept.
 func (t *Tx) setRollbackOnly(cause error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

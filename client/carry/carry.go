@@ -94,10 +94,10 @@ func From(ctx context.Context) (c Call, ok bool) {
 	return c, c.XID != ""
 }
 
-// settles is a prefix in the branch type header, as in "SETTLES <XID>". It marks a call that is made by a confirm, a
-// cancel or a compensation. Such a call is not part of the transaction, but works on its behalf (see xid.Settling). The
-// called service may change rows that the transaction has locked, because the rollback would otherwise wait for its own
-// locks.
+// settlesPrefix is a prefix in the branch type header, as in "SETTLES <XID>". It marks a call that is made by a
+// confirm, a cancel or a compensation. Such a call is not part of the transaction, but works on its behalf (see
+// xid.Settling). The called service may change rows that the transaction has locked, because the rollback would
+// otherwise wait for its own locks.
 //
 // Services that do not know the prefix are not affected, because they ignore a branch type that comes without an XID
 // header.
@@ -182,11 +182,11 @@ type Policy struct {
 
 // Received collects the headers of one incoming call. The zero value is ready to use.
 type Received struct {
-	xids      []string
-	types     []string
-	calls     []receivedCall
-	sender    sender
-	malformed error // the error for the first value that is too long or not a string
+	xids      []string       // the values of the XID headers
+	types     []string       // the values of the branch type header
+	calls     []receivedCall // the valid values of KeyCall
+	sender    sender         // the name of the calling application, for Dubbo
+	malformed error          // the error for the first value that is too long or not a string
 }
 
 // Headers collects the transaction information from all headers of an incoming call.
@@ -234,6 +234,7 @@ func (r *Received) Add(key string, value any) {
 // maxValue limits the length of one header value, in bytes. It leaves room for several XIDs that a proxy has joined.
 const maxValue = 1024
 
+// addValue records a string value of a header for which IsKey is true. It splits the value at commas.
 func (r *Received) add(key, value string) {
 	if len(value) > maxValue {
 		r.refuse(key, fmt.Sprintf("a value of %d bytes", len(value)))
@@ -265,6 +266,7 @@ func (r *Received) callOf(x string) (_ receivedCall, found bool) {
 	return receivedCall{Call: ext.Call{XID: x}}, false
 }
 
+// rejectType records that a header's value has an unsupported type.
 func (r *Received) reject(key string, value any) {
 	r.refuse(key, fmt.Sprintf("a value of type %T", value))
 }

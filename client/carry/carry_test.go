@@ -16,7 +16,7 @@ const (
 	other = "10.0.0.8:8091:43"
 )
 
-// pair is a key and a value as a framework hands them over.
+// pair is a header's key and value, as a framework provides them.
 type pair struct {
 	key   string
 	value any
@@ -25,9 +25,9 @@ type pair struct {
 var judgements = []struct {
 	name     string
 	received []pair
-	allowed  []string // coordinators
+	allowed  []string // the value of Policy.Coordinators
 	xid      string
-	branch   string // "" is AT
+	branch   string // the expected branch type; "" means AT
 	err      error
 	says     string
 }{
@@ -87,8 +87,8 @@ func TestJudgements(t *testing.T) {
 			}
 			strict := carry.Policy{Coordinators: j.allowed}
 			ctx, err := strict.Join(t.Context(), received())
-			// A server that serves a call inside another's context must not let the
-			// outer transaction leak into a call whose own is ignored.
+			// A server may handle a call inside the context of another transaction. If the call's own XID is ignored,
+			// that outer transaction must not leak into the call.
 			within := xid.NewContext(t.Context(), "h:1:1")
 			lenient, lenientErr := carry.Policy{Coordinators: j.allowed, IgnoreMalformed: true}.Join(within, received())
 			require.NoError(t, lenientErr)
@@ -133,7 +133,7 @@ func TestWhatACallCarries(t *testing.T) {
 	assert.Equal(t, carry.Call{XID: other, BranchType: "AT"}, c, "the type belongs to its transaction")
 }
 
-// Whatever arrives: what is joined is exactly a well-formed XID that was sent.
+// For any headers, Join joins only a well-formed XID that the caller has sent.
 func FuzzJoin(f *testing.F) {
 	f.Add("TX_XID", one, "tx_xid", other)
 	f.Add("TX_XID", one+", "+one, "TX_BRANCH_TYPE", "TCC")
@@ -154,7 +154,8 @@ func FuzzJoin(f *testing.F) {
 	})
 }
 
-// What a cancel has another service change belongs to the transaction that it settles, whose rollback holds the rows.
+// If a cancel calls another service, that service's changes are made on behalf of the cancelled transaction, whose
+// rollback still holds the row locks.
 func TestACallThatSettles(t *testing.T) {
 	pairs := carry.Pairs(xid.Settling(t.Context(), one))
 	require.Len(t, pairs, 1)

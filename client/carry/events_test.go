@@ -21,7 +21,8 @@ import (
 
 type action = func(context.Context)
 
-// replying is a call that ends with err, and with a receipt of these words unless they are "none".
+// replying returns an action that makes a call, which ends with err. The reply has a receipt that consists of the
+// transaction's id and words. If words is "none", the reply has no receipt.
 func replying(err error, words string) action {
 	return func(ctx context.Context) {
 		header := map[string][]string{}
@@ -99,7 +100,7 @@ func TestACallAfterALostCheckpointCountsInBothPeriods(t *testing.T) {
 	assert.Equal(t, ext.Periods("uu"), scope.Periods())
 }
 
-// serve runs a handler for a request with these headers besides the XID, and returns its receipt.
+// serve runs a handler for a request that has the XID x and the given headers, and returns the handler's receipt.
 func serve(ctx context.Context, t *testing.T, x string, header map[string][]string, handle func(context.Context, *carry.Incoming)) ext.Receipt {
 	received := carry.Headers(header)
 	received.Add(xid.Key, x)

@@ -43,6 +43,7 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 	if !asked && len(r.xids) == 0 { // The handler was called in-process, with its caller's context.
 		return joined, nil, nil
 	}
+
 	enter := inflight.Enter
 	if call.forwardedBy(r.sender) {
 		enter = inflight.EnterForwarded
@@ -79,7 +80,8 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		}
 		return "", in.scope.Wait(ctx)
 	}
-	panicked := errPanicked
+
+	panicked := errPanicked // This stays set only if handle does not return.
 	defer func() {
 		in.scope.Fail(panicked)
 		final, failure := in.scope.End(ctx)

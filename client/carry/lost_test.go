@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// withoutUnderscores is what arrives of a call with ctx behind a proxy that drops Seata's headers.
+// withoutUnderscores makes a call with ctx, and returns the headers that arrive behind a proxy that drops Seata's
+// headers.
 func withoutUnderscores(ctx context.Context) *carry.Received {
 	var r carry.Received
 	_, call := carry.Send(ctx, "call", nil)

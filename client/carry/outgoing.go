@@ -38,27 +38,29 @@ type filterKey struct{}
 // from the reply. The receipt lists the called service's work, which the commit later compares with the transaction's
 // branches. [Send] creates an Outgoing. Its methods may be called concurrently.
 type Outgoing struct {
-	context func() context.Context
-	name    string
-	value   string // the value of KeyCall
+	context func() context.Context // context returns the context in which the call is made.
+	name    string                 // name identifies the called method in errors.
+	value   string                 // the value of KeyCall
 	// call tracks the call in its scope. It is nil outside of a transaction, and if an outer filter handles the same
 	// call.
 	call *inflight.Call
 
 	mu sync.Mutex
-	// required is true if the reply must have a receipt. See RequireReceipt.
+	// receiptRequired is true if the reply must have a receipt. See RequireReceipt.
 	required bool
-	// reads is true if the call only reads. See MayBeCached.
+	// readOnly is true if the call only reads. See MayBeCached.
 	reads bool
 	// answered is true once Done or Pending has been called.
 	answered bool
-	// quiet suppresses the warning about a missing receipt, because it was already given or does not apply.
+	// skipWarning suppresses the warning about a missing receipt, because it was already given or does not apply.
 	quiet bool
-	// stored is true if the reply has the receipt of another transaction, which suggests that it comes from a cache.
-	stored  bool
+	// cachedReply is true if the reply has the receipt of another transaction, which suggests that it comes from a
+	// cache.
+	stored bool
+	// receipt is the latest valid receipt of the reply, or nil.
 	receipt *ext.Receipt
-	// hidden is the hidden error that came with receipt: an exception that a Java handler threw although its reply
-	// reports success.
+	// hiddenError came with receipt. It describes an exception that a Java handler threw although its reply reports
+	// success.
 	hidden ext.HiddenError
 }
 
@@ -164,7 +166,7 @@ func (o *Outgoing) onlyReads() bool {
 	return o.reads
 }
 
-// done implements Done and Pending. due is true if the receipt should have arrived by now.
+// recordReply implements Done and Pending. receiptDue is true if the receipt should have arrived by now.
 func (o *Outgoing) done(err error, due bool, headers []map[string][]string) error {
 	if o.call == nil {
 		return err
@@ -247,11 +249,13 @@ func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
 type receiptKind uint8
 
 const (
+	// receiptAbsent means that the reply has no receipt.
 	absent receiptKind = iota
-	// foreign means that the receipt belongs to another transaction.
+	// receiptForeign means that the receipt belongs to another transaction.
 	foreign
+	// receiptValid means that the receipt belongs to the call's transaction.
 	valid
-	// revoked means that the value is failedReceipt.
+	// receiptRevoked means that the value is failedReceipt.
 	revoked
 )
 

@@ -49,7 +49,7 @@ func store(ctx context.Context, x, service string, c ext.Claim) error {
 	return err
 }
 
-// unheard reports whether err, an error of store, means that the claim may have been lost. It is false if the
+// mayBeLost reports whether err, an error of storeClaim, means that the claim may have been lost. It is false if the
 // transaction is already decided, or if the coordinator does not support claims.
 func unheard(err error) bool {
 	return err != nil && !errors.Is(err, claim.ErrDecided) && !errors.Is(err, errors.ErrUnsupported)

@@ -81,9 +81,11 @@ func (f *Follower) Run(ctx context.Context) {
 			}
 		})
 	})
+
 	check := time.NewTicker(checkEvery)
 	defer check.Stop()
 	for {
+		// Retry with backoff until the settings have been applied.
 		for attempt := 0; ; attempt++ {
 			err := f.refresh(ctx, len(f.last) > 0)
 			if ctx.Err() != nil {
@@ -117,8 +119,8 @@ func (f *Follower) logError(err error) {
 	}
 }
 
-// refresh reads the centre, and applies the settings if they have changed. had is true if the centre had settings
-// before. An empty centre then causes ErrEmpty.
+// refresh reads the centre, and applies the settings if they have changed. hadSettings is true if the centre had
+// settings before. An empty centre then causes ErrEmpty.
 func (f *Follower) refresh(ctx context.Context, had bool) error {
 	all, err := f.Source.Read(ctx)
 	if err != nil {

@@ -96,7 +96,7 @@ func Asking(source Source, keys func(known map[string]string) []string) Source {
 	return source
 }
 
-// searched is the Source that Asking returns for a Searched keeper.
+// lookupSource is the Source that Asking returns for a Searched keeper.
 type searched struct {
 	*Centre
 	system Searched
@@ -109,7 +109,8 @@ func (s *searched) Read(ctx context.Context) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	settled := make(map[string]bool)
+
+	settled := make(map[string]bool) // the keys, in their Plain spelling, that need no lookup
 	for key := range settings {
 		settled[Plain(key)] = true
 	}

@@ -158,13 +158,14 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 	}
 }
 
-// write adds the call's transaction headers to header, replacing any existing ones.
+// writeHeaders adds the call's transaction headers to header, replacing any existing ones.
 func write(call *carry.Outgoing, header nethttp.Header) {
 	for _, pair := range call.Replace(header) {
 		header[pair[0]] = []string{pair[1]} // Set would change Seata's letter case.
 	}
 }
 
+// serve joins the transaction in the headers of an incoming call, and watches whether the caller gives up.
 func (i interceptor) serve(ctx context.Context, header nethttp.Header) (context.Context, *carry.Incoming, error) {
 	ctx, in, err := i.policy.Serve(ctx, carry.Headers(header))
 	if err != nil {

@@ -28,7 +28,7 @@ func seen(ctx context.Context) *text {
 	return wrapperspb.String(xid.FromContext(ctx) + " " + xid.BranchType(ctx))
 }
 
-// serve runs a service of one unary method and one stream both ways.
+// serve starts a service that has one unary method and one bidirectional stream.
 func serve(t *testing.T, p carry.Policy) *httptest.Server {
 	t.Helper()
 	with := goconnect.WithInterceptors(qiaoconnect.Interceptor(p))
@@ -59,7 +59,7 @@ func serve(t *testing.T, p carry.Policy) *httptest.Server {
 	return server
 }
 
-// protocols are those that a Connect client speaks.
+// protocols maps each protocol that a Connect client supports to the option that selects it.
 var protocols = map[string]goconnect.ClientOption{
 	"Connect": goconnect.WithClientOptions(), "gRPC": goconnect.WithGRPC(), "gRPC-Web": goconnect.WithGRPCWeb(),
 }
@@ -77,7 +77,7 @@ func TestTheTransactionTravels(t *testing.T) {
 			request := goconnect.NewRequest(&text{})
 			request.Header()["X-Many"] = []string{"1", "2"}
 			if want != " " {
-				request.Header().Set("tx_xid", "10.0.0.9:8091:1") // forwarded from elsewhere
+				request.Header().Set("tx_xid", "10.0.0.9:8091:1") // a header that was forwarded from another request
 			}
 			answer, err := ask.CallUnary(ctx, request)
 			require.NoError(t, err, name)
@@ -102,7 +102,7 @@ func TestTheTransactionTravels(t *testing.T) {
 	}
 }
 
-// A request that was sent in a transaction takes none along when it is sent again outside of one.
+// A request that was sent in a transaction must not carry that transaction when it is sent again outside of it.
 func TestARequestKeepsNoTransaction(t *testing.T) {
 	server := serve(t, carry.Policy{})
 	for name, protocol := range protocols {
@@ -141,7 +141,7 @@ func TestWhatCannotBeJoined(t *testing.T) {
 		}
 		s := goconnect.NewClient[text, text](strict.Client(), strict.URL+"/qiao.Test/Talk", protocol).CallBidiStream(t.Context())
 		s.RequestHeader().Set("TX_XID", "nonsense")
-		_ = s.Send(&text{}) // may fail with io.EOF: the reason comes with the receive
+		_ = s.Send(&text{}) // this may fail with io.EOF; Receive returns the real error
 		_, err := s.Receive()
 		assert.Equal(t, goconnect.CodeInvalidArgument, goconnect.CodeOf(err), name)
 		require.NoError(t, s.CloseRequest())

@@ -58,7 +58,7 @@ func TestReceipts(t *testing.T) {
 				require.Equal(t, filters != "stacked", len(noticed) > 0, "a handler without the interceptor needs the HTTP middleware")
 			})
 			if filters == "transport" && name != "gRPC" {
-				continue // these have a stream's error in its body
+				continue // the other protocols put a stream's error into the body, where an HTTP transport cannot see it
 			}
 			t.Run(name+"/"+filters+"/stream", func(t *testing.T) {
 				carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {

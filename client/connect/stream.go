@@ -16,12 +16,13 @@ import (
 // stream ends.
 type clientStream struct {
 	goconnect.StreamingClientConn
-	// write sets the transaction headers once more, just before the headers are sent. This is needed because the
+	// writeHeaders sets the transaction headers once more, just before the headers are sent. This is needed because the
 	// application adds its own headers after the interceptors have run.
 	write func()
 	call  *carry.Outgoing
 	// callerErr is the Err method of the caller's context.
-	callerErr    func() error
+	callerErr func() error
+	// begun is true once Receive has returned for the first time. ended is true once the call's outcome is final.
 	begun, ended bool
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
-// traced takes the trace along on both ends, as otelconnect's interceptor does that trusts its callers.
+// traced propagates the trace in both clients and handlers, like otelconnect's interceptor when it trusts its callers.
 func traced(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 	return func(ctx context.Context, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
 		carrier := propagation.HeaderCarrier(request.Header())
@@ -29,7 +29,7 @@ func traced(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 	}
 }
 
-// OpenTelemetry's interceptor may come before ours or after it.
+// OpenTelemetry's interceptor may come before or after Qiao's interceptor.
 func TestOneTrace(t *testing.T) {
 	ours := qiaoconnect.Interceptor(carry.Policy{})
 	theirs := goconnect.UnaryInterceptorFunc(traced)

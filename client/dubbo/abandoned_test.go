@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// The consumer of a stream may cancel it when it has read enough.
+// A cancelled stream does not count as abandoned, because its consumer may cancel it after reading enough.
 func TestOnlyAUnaryCallOverTripleIsAbandoned(t *testing.T) {
 	url, err := common.NewURL("tri://127.0.0.1:1/runner")
 	require.NoError(t, err)

@@ -36,7 +36,7 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	if xid.Owner(ctx) == "" {
 		return next.Invoke(ctx, inv)
 	}
-	if xid.FromContext(ctx) == "" {
+	if xid.FromContext(ctx) == "" { // A confirm, a cancel or a compensation is calling on behalf of its transaction.
 		ctx, _ = send(ctx, next, inv)
 		return next.Invoke(ctx, inv)
 	}
@@ -65,6 +65,7 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 		op.Done(err)
 		return &result.RPCResult{Err: call.Done(err)}
 	}
+
 	if !waitsForOneReply(inv) {
 		call.MayOutlast()
 	}
@@ -73,6 +74,7 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 	if err := awaitReply(ctx, inv); err != nil {
 		answer.SetError(err)
 	}
+
 	if reply, ok := inv.Reply().(*any); ok && reply != nil && answer.Error() == nil {
 		if thrown, ok := (*reply).(java_exception.Throwabler); ok {
 			*reply = nil

@@ -44,16 +44,16 @@ import (
 
 func TestMain(m *testing.M) {
 	testdubbo.Prepare()
-	for _, p := range transports() { // dubbo-go makes it at its first use, without a lock
+	for _, p := range transports() { // dubbo-go creates a protocol on first use, without a lock
 		extension.GetProtocol(p.name)
 	}
 	dubbo.Register(dubbo.Config{})
 	code := m.Run()
-	// Connections of triple are pinged now and then, by goroutines of a timer.
+	// Timer goroutines ping triple's connections from time to time.
 	pings := goleak.IgnoreAnyFunction("golang.org/x/net/http2.(*ClientConn).healthCheck")
 	left := leaked(goleak.Find(pings))
 	for end := time.Now().Add(time.Minute); code == 0 && len(left) > 0 && time.Now().Before(end); {
-		left = leaked(goleak.Find(pings)) // others may have the processors
+		left = leaked(goleak.Find(pings)) // on a busy machine, goroutines may take long to end
 	}
 	if code == 0 && len(left) > 0 {
 		fmt.Fprintln(os.Stderr, "goroutines are left that were started by", left)
@@ -62,16 +62,16 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// ofDubbo starts goroutines that dubbo-go ends never, or only with the process:
-// servers, connections of both protocols, pools, timers.
+// dubboStarters matches the functions that start goroutines which dubbo-go never stops before the process ends. These
+// goroutines serve its servers, the connections of both protocols, pools and timers.
 var ofDubbo = regexp.MustCompile(`^(dubbo\.apache\.org/|github\.com/apache/dubbo-getty|github\.com/dubbogo/gost|` +
 	`golang\.org/x/net/http2|net/http\.|github\.com/qiao-tx/qiao/client/dubbo_test\.start$)`)
 
-// goroutines are the blocks of goleak's text, and who started each.
+// goroutines matches each goroutine in goleak's report, and captures the function that started it.
 var goroutines = regexp.MustCompile(`(?ms)^\[?\s*Goroutine \d+ in state.*?^created by (\S+)`)
 
-// leaked are the starters of all other goroutines that goleak found. What a timer of a library runs just now
-// ends by itself.
+// leaked returns the functions that started the goroutines in goleak's report, except for dubboStarters. It also
+// ignores a library's timer function that happens to be running, because that goroutine ends by itself.
 func leaked(found error) (starters []string) {
 	for _, g := range goroutines.FindAllStringSubmatch(fmt.Sprint(found), -1) {
 		ofLibrary := g[1] == "time.goFunc" && !strings.Contains(g[0], "github.com/qiao-tx/qiao")
@@ -105,7 +105,7 @@ func onEachTransport(t *testing.T, test func(t *testing.T, p transport)) {
 	}
 }
 
-// with registers filters of that configuration for what test makes.
+// withConfig runs test while the filters are registered with cfg.
 func with(t *testing.T, cfg dubbo.Config, test func()) {
 	t.Helper()
 	dubbo.Register(cfg)
@@ -113,7 +113,7 @@ func with(t *testing.T, cfg dubbo.Config, test func()) {
 	test()
 }
 
-// application keeps dubbo-go's metadata service from listening on every interface.
+// application returns a configuration that keeps dubbo-go's metadata service from listening on every network interface.
 func application() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "test", MetadataType: constant.RemoteMetadataStorageType}
 }
@@ -148,7 +148,8 @@ func (p transport) newServer(t *testing.T, address string, opts ...server.Server
 	return srv
 }
 
-// start returns when srv accepts connections and has published the named interfaces: its port opens with the first of them.
+// start runs srv, and returns once it accepts connections and has published all the named interfaces. An open port is
+// not enough, because the port opens with the first interface.
 func start(t *testing.T, srv *server.Server, address string, names ...string) {
 	t.Helper()
 	ended := make(chan error, 1)
@@ -173,8 +174,8 @@ func start(t *testing.T, srv *server.Server, address string, names ...string) {
 	}
 }
 
-// iface names the interface that a test serves. dubbo-go keeps every interface it
-// has served until the process ends, and so a test that is run again needs another.
+// iface returns the name of the interface that a test serves. dubbo-go keeps every interface that it has served until
+// the process ends, so a test that runs again needs a new name.
 func (p transport) iface(t *testing.T) string {
 	number, _ := interfaces.LoadOrStore(t, served.Add(1))
 	return fmt.Sprintf("test.%s.%d", strings.ReplaceAll(t.Name(), "/", "."), number)
@@ -185,7 +186,7 @@ var (
 	served     atomic.Int64
 )
 
-// callTimeout bounds what should take no time at all.
+// callTimeout limits calls that should return almost immediately.
 const callTimeout = time.Minute
 
 // remote calls the test's interface at one address.
@@ -204,7 +205,7 @@ func (p transport) dial(t *testing.T, address string, opts ...client.ReferenceOp
 	return remote{conn}
 }
 
-// call is a unary call.
+// call makes a unary call.
 func (r remote) call(ctx context.Context, reply any, method string, args ...any) error {
 	return r.conn.CallUnary(ctx, args, reply, method, client.WithCallRequestTimeout(callTimeout))
 }

@@ -36,10 +36,10 @@ const (
 	other  = "10.0.0.8:8091:43"
 )
 
-// seen is what the handlers tell of their context.
+// seen returns the XID and the branch type in ctx. The handlers reply with this text.
 func seen(ctx context.Context) string { return xid.FromContext(ctx) + " " + xid.BranchType(ctx) }
 
-// Echo answers with the transaction that its context carries.
+// Echo is a service that replies with the transaction that its context carries.
 type Echo struct{ calls atomic.Int32 }
 
 func (e *Echo) Where(ctx context.Context, name string) (string, error) {
@@ -75,8 +75,8 @@ func TestTheTransactionTravels(t *testing.T) {
 	})
 }
 
-// Calls of many transactions, and of none, share connections and the framework's
-// goroutines: none sees another's.
+// Calls in different transactions, and calls outside of any, share connections and the framework's goroutines. No call
+// may see the transaction of another call.
 func TestCallsDoNotSeeEachOther(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		echo := p.dial(t, p.serve(t, &Echo{}, nil))
@@ -103,7 +103,7 @@ func TestCallsDoNotSeeEachOther(t *testing.T) {
 	})
 }
 
-// Raw answers with the attachments that it received, as Java would see them.
+// Raw is a service that replies with the attachments that it has received, as Java would see them.
 type Raw struct{}
 
 func (*Raw) Where(ctx context.Context, _ string) (string, error) {
@@ -112,8 +112,8 @@ func (*Raw) Where(ctx context.Context, _ string) (string, error) {
 	return string(text), err
 }
 
-// What Java reads: plain strings under Seata's keys, over triple in lower case with
-// a header that tells the case.
+// Java must receive plain strings under Seata's keys. Over triple, the keys are in lower case, and a header records
+// their original case.
 func TestWhatIsSent(t *testing.T) {
 	ctx := xid.WithBranchType(xid.NewContext(t.Context(), theXID), xid.TypeTCC)
 	onEachTransport(t, func(t *testing.T, p transport) {
@@ -172,7 +172,7 @@ func TestADamagedHeaderOfTheCallersIsRefused(t *testing.T) {
 	}
 }
 
-// foreign is a consumer without our filter, which sends attachments of its own.
+// foreign returns a consumer without Qiao's filter, which sends only the given attachments.
 func (p transport) foreign(t *testing.T, address string) func(attachments map[string]any) (string, error) {
 	t.Helper()
 	r := p.dial(t, address, client.WithFilter(constant.DefaultReferenceFilters))
@@ -181,7 +181,7 @@ func (p transport) foreign(t *testing.T, address string) func(attachments map[st
 	}
 }
 
-// What others send: in any letter case, and of the types that they get wrong.
+// Other clients may send the keys in any letter case, and values of the wrong type.
 func TestWhatIsReceived(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		call := p.foreign(t, p.serve(t, &Echo{}, nil))
@@ -204,7 +204,7 @@ func TestWhatIsReceived(t *testing.T) {
 	})
 }
 
-// Only Hessian carries what is no string; dubbo-go reads Java's null as "".
+// Only Hessian can carry attachments that are not strings. dubbo-go decodes Java's null as "".
 func TestOddTypesOfJava(t *testing.T) {
 	p := transports()[0]
 	call := p.foreign(t, p.serve(t, &Echo{}, nil))
@@ -264,7 +264,7 @@ func TestMalformed(t *testing.T) {
 	})
 }
 
-// capture keeps the attachments of answers, which dubbo-go fills with those of the
+// capture is a filter that records the attachments of replies, into which dubbo-go copies the attachments of the
 // request.
 type capture struct{ got map[string]any }
 
@@ -316,8 +316,8 @@ func (m *Middle) Where(ctx context.Context, name string) (string, error) {
 	return m.next.where(m.alter(ctx), name)
 }
 
-// dubbo-go forwards the attachments of a handler's call to the services that it
-// calls, also when those calls are made in another transaction, or in none.
+// dubbo-go forwards the attachments that a handler has received to the services that the handler calls. It does so even
+// if those calls are in another transaction, or in none, so the filter must follow the context instead.
 func TestAHandlersCallsGoWhereItsContextSays(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		for want, alter := range map[string]func(context.Context) context.Context{
@@ -333,7 +333,7 @@ func TestAHandlersCallsGoWhereItsContextSays(t *testing.T) {
 						got, err := middle.where(xid.WithBranchType(xid.NewContext(t.Context(), theXID), xid.TypeTCC), "x")
 						require.NoError(t, err)
 						if filters == constant.DefaultServiceFilters && strings.Contains(want, "TCC") {
-							want = "x:  " // the middle one does not take part, so its callee does not either
+							want = "x:  " // the middle service does not join the transaction, so the service that it calls does not either
 						}
 						assert.Equal(t, want, got)
 					})
@@ -357,8 +357,8 @@ func TestHeadersOfTheContextAreNotSent(t *testing.T) {
 	assert.Len(t, triple_protocol.ExtractFromOutgoingContext(ctx), 2, "the caller's context stays as it is")
 }
 
-// dubbo-go's default cluster sends a call again: over dubbo after any error, also
-// one of the business. In a transaction the work would be done twice.
+// dubbo-go's default cluster retries calls. Over the protocol dubbo, it retries after any error, including business
+// errors. In a transaction, a retry would do the work twice.
 func TestACallInATransactionIsSentOnce(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		handler := &Echo{}
@@ -389,7 +389,7 @@ func TestACallInATransactionIsSentOnce(t *testing.T) {
 	})
 }
 
-// A handler that panics fails its call, and the consumer hears of it at once.
+// A handler that panics fails its call, and the consumer gets the error immediately.
 func TestAPanicFailsTheCall(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		echo := p.dial(t, p.serve(t, &Echo{}, nil))
@@ -401,7 +401,7 @@ func TestAPanicFailsTheCall(t *testing.T) {
 	})
 }
 
-// A service's own filters replace those of its server, and with them ours.
+// A service's own list of filters replaces the list of its server, including Qiao's filter.
 func TestWhereTheProviderFilterIsNamed(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		address := testenv.FreeAddress(t)
@@ -419,10 +419,10 @@ func TestWhereTheProviderFilterIsNamed(t *testing.T) {
 	})
 }
 
-// Own is another Echo: dubbo-go knows handlers by their type.
+// Own is a second type of Echo, which is needed because dubbo-go identifies handlers by their type.
 type Own struct{ Echo }
 
-// Awaited answers with what a commit would wait for while it runs.
+// Awaited is a service that replies with the work that a commit would wait for while the call is running.
 type Awaited struct{ work *inflight.Scope }
 
 func (a *Awaited) Where(ctx context.Context, _ string) (string, error) {

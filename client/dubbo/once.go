@@ -25,18 +25,19 @@ type attempt struct {
 // attemptKey is the context key of the *attempt that is being sent.
 type attemptKey struct{}
 
-// once sends a call at most once, because a retry could do the work twice in one transaction. If dubbo-go's cluster
-// retries the call, once returns the result of the first attempt without sending anything. A call that certainly was
-// not sent may be retried.
+// invokeOnce sends a call at most once, because a retry could do the work twice in one transaction. If dubbo-go's
+// cluster retries the call, invokeOnce returns the result of the first attempt without sending anything. A call that
+// certainly was not sent may be retried.
 func once(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	before, again := inv.GetAttribute(keyAttempt)
 	if !again {
 		before, again = inv.GetAttachmentInterface(keyAttempt).(*attempt)
 	}
+	// If ctx already has the earlier attempt, this is not a retry: the filter is listed twice in the chain.
 	if again && ctx.Value(attemptKey{}) != before {
-		// If ctx already has this attempt, it is not a retry: the filter is listed twice in the chain.
 		return before.(*attempt).final()
 	}
+
 	a := &attempt{}
 	inv.SetAttribute(keyAttempt, a)
 	a.result = invoke(context.WithValue(ctx, attemptKey{}, a), next, inv)

@@ -39,6 +39,7 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	// sends it back with the reply.
 	removeTransaction(inv.Attachments())
 	delete(inv.Attachments(), keyHeaderConvert)
+
 	ctx, in, err := f.policy.Serve(ctx, &received)
 	if err != nil {
 		return &result.RPCResult{Err: refusal(next, inv, err)}
@@ -50,6 +51,7 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		ctx, end = limitLockWaits(ctx, deadline)
 		defer end()
 	}
+
 	sent := slices.Collect(maps.Keys(inv.Attachments()))
 	var answer result.Result
 	receipt, err := in.Run(ctx, func() error {
@@ -86,12 +88,12 @@ func isStream(inv base.Invocation) bool {
 	})
 }
 
-// tellJava rewrites a failed result so that a Dubbo Java consumer receives the handler's error. sent lists the keys of
-// the request's attachments. Java cannot read errors in the form in which dubbo-go sends them:
+// adaptErrorForJava rewrites a failed result so that a Dubbo Java consumer receives the handler's error. requestKeys
+// lists the keys of the request's attachments. Java cannot read errors in the form in which dubbo-go sends them:
 //   - Over dubbo, the error is sent as a java.lang.Throwable, a class that Dubbo Java 3.3 refuses to deserialize.
-//     tellJava converts it to a RuntimeException.
-//   - Over triple, the request's headers are sent back as trailers, which makes Java abort the stream. tellJava removes
-//     them.
+//     adaptErrorForJava converts it to a RuntimeException.
+//   - Over triple, the request's headers are sent back as trailers, which makes Java abort the stream.
+//     adaptErrorForJava removes them.
 func tellJava(next base.Invoker, answer result.Result, sent []string) {
 	if next.GetURL().Protocol == constant.TriProtocol {
 		own := maps.Clone(answer.Attachments()) // The map may be the request's, which other code may be reading.

@@ -69,6 +69,7 @@ func attachReceipt(answer result.Result, inv base.Invocation, receipt string) {
 func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker, inv base.Invocation) func(result.Result) error {
 	protocol := next.GetURL().Protocol
 	if protocol == constant.DubboProtocol && expectCallback(call, inv) {
+		// The callback records the receipt, so the returned function only passes the error on.
 		return result.Result.Error
 	}
 	if !waitsForOneReply(inv) {

@@ -20,7 +20,7 @@ import (
 
 type word = wrapperspb.StringValue
 
-// Talker answers every word of a stream, of each of triple's kinds.
+// Talker is a service that replies to every word of a stream. It has a method for each of triple's kinds of stream.
 type Talker struct {
 	answer func(ctx context.Context, w string) (string, error)
 }
@@ -68,7 +68,7 @@ func (h *Talker) Talk(ctx context.Context, s *triple_protocol.BidiStream) error 
 	}
 }
 
-// talkerInfo is what protoc-gen-go-triple would write for Talker.
+// talkerInfo returns the service description that protoc-gen-go-triple would generate for Talker.
 func talkerInfo(iface string) *common.ServiceInfo {
 	same := func(stream any) any { return stream }
 	newWord := func() any { return new(word) }
@@ -101,7 +101,7 @@ func talker(t *testing.T, h *Talker, opts ...client.ReferenceOption) *client.Con
 	return conn
 }
 
-// say sends a word over a stream and returns its answer.
+// say sends a word over a stream, and returns the reply.
 func say(s *triple_protocol.BidiStreamForClient, w string) (string, error) {
 	if err := s.Send(wrapperspb.String(w)); err != nil {
 		return "", err
@@ -166,7 +166,7 @@ func TestAStreamOfAMalformedTransactionIsRefused(t *testing.T) {
 	ctx := context.WithValue(t.Context(), constant.AttachmentKey, map[string]any{"TX_XID": "nonsense"})
 	s := open(ctx, t, conn)
 	_, err := say(s, "a")
-	if errors.Is(err, io.EOF) { // refused before the first word was sent
+	if errors.Is(err, io.EOF) { // the stream was refused before the first word was sent
 		err = s.Receive(new(word))
 	}
 	require.ErrorContains(t, err, "TX_XID")

@@ -28,7 +28,7 @@ type reservation struct {
 	N    int32  `json:"n"`
 }
 
-// Reserver publishes a TCC action: a Dubbo service whose Prepare is its try.
+// Reserver is a Dubbo service that publishes a TCC action. Its method Prepare is the try.
 type Reserver struct {
 	action *tcc.Handle[reservation]
 }
@@ -38,8 +38,8 @@ func (r *Reserver) Prepare(ctx context.Context, c *dubbo.BusinessActionContext, 
 	return err == nil, err
 }
 
-// reserver registers the action on stock's database: free pieces become reserved,
-// then sold, or free again.
+// reserver registers the action on stock's database. The try reserves items, the confirm sells them, and the cancel
+// makes them available again.
 func reserver(t *testing.T, stock *service) *Reserver {
 	t.Helper()
 	require.NoError(t, fence.CreateTable(t.Context(), stock.plain, "sqlite"))
@@ -71,8 +71,8 @@ func (s *service) books() [3]int {
 	return [3]int{s.number("SELECT n FROM stock"), s.number("SELECT reserved FROM stock"), s.number("SELECT sold FROM stock")}
 }
 
-// The consumer's call is the try; the coordinator drives confirm and cancel on the
-// provider. The consumer has the filter, and nothing else.
+// The consumer's call runs the try, and the coordinator then calls confirm or cancel in the provider. The consumer
+// needs only the filter.
 func TestTCC(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		coordinator := servertest.Start(t)
@@ -112,8 +112,8 @@ func TestTCC(t *testing.T) {
 	})
 }
 
-// OldReserver is what Java Seata up to 2.0 publishes: its consumer registers the
-// branch, and the provider's three phases get its context.
+// OldReserver acts like a provider with Java Seata up to 2.0. Its consumer registers the branch, and passes the
+// branch's action context to each of the provider's three phases.
 type OldReserver struct {
 	mu     sync.Mutex
 	phases []string
@@ -138,7 +138,7 @@ func (o *OldReserver) Rollback(ctx context.Context, c *dubbo.LegacyBusinessActio
 	return o.note(ctx, "rollback", c)
 }
 
-// An action of the consumer's, whose three phases are calls of the provider.
+// The consumer registers a TCC action whose try, confirm and cancel each call the provider.
 func TestAnActionOfTheConsumers(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		orders := newService(t, servertest.Start(t), "orders")
@@ -177,7 +177,8 @@ func TestAnActionOfTheConsumers(t *testing.T) {
 	})
 }
 
-// A consumer that has registered the branch, as Java's do up to 2.0.
+// If the consumer has already registered the branch, as Java's consumers do up to Seata 2.0, the try runs in that
+// branch.
 func TestATryInTheConsumersBranch(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		coordinator := servertest.Start(t)
@@ -204,7 +205,7 @@ func TestATryInTheConsumersBranch(t *testing.T) {
 	})
 }
 
-// lonely is a coordinator that only counts branches.
+// countingCoordinator is a coordinator that only counts branches.
 type lonely struct {
 	rm.Coordinator
 	branches int
@@ -216,7 +217,7 @@ func (l *lonely) RegisterBranch(context.Context, rm.Registration) (int64, error)
 	return 1, nil
 }
 
-// A context that does not fit its call never leads to a try.
+// If the action context does not match its call, the try must not run.
 func TestActionContextsThatDoNotFit(t *testing.T) {
 	tried := 0
 	try := func(context.Context, int) error { tried++; return nil }
@@ -255,8 +256,8 @@ func TestActionContextsThatDoNotFit(t *testing.T) {
 	assert.Equal(t, 4, coordinator.branches, "the last one was the caller's")
 }
 
-// javaObject writes what Java's Hessian writes: the class with all of its fields,
-// also those that we do not know.
+// javaObject builds the bytes that Java's Hessian writes for an object. They include all fields of the class, even the
+// fields that the Go type lacks.
 type javaObject []byte
 
 func (o *javaObject) text(s string) {
@@ -306,7 +307,7 @@ func TestJavasActionContext(t *testing.T) {
 		assert.Equal(t, map[string]any{"action-start-time": int64(1795740088000), "n": int32(2)}, c.ActionContext)
 	}
 
-	e := hessian.NewEncoder() // an empty one has nulls: Java parses the branch's id
+	e := hessian.NewEncoder() // an empty context must have nulls, not empty strings, because Java parses the branch id
 	require.NoError(t, e.Encode(&dubbo.BusinessActionContext{}))
 	assert.Contains(t, string(e.Buffer()), "org.apache.seata.rm.tcc.api.BusinessActionContext")
 	assert.Equal(t, "NNNN", string(e.Buffer()[len(e.Buffer())-4:]))

@@ -29,7 +29,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// patientStock is a service whose statements would wait for rows for longer than a test lasts.
+// patientStock is a service whose statements would wait for row locks for longer than a test lasts.
 type patientStock struct {
 	t *testing.T
 	*qiao.Client
@@ -111,7 +111,7 @@ func provide(ctx context.Context, t *testing.T, protocol string, attachments map
 }
 
 // assertConflict makes a request that must end with a lock conflict. A busy machine can delay the handler beyond the
-// time-out, where other rules apply, so the request is repeated after another result.
+// consumer's timeout, which gives a different error. So the request is retried up to twice.
 func assertConflict(t *testing.T, name string, request func() error) {
 	t.Helper()
 	err := request()
@@ -122,7 +122,8 @@ func assertConflict(t *testing.T, name string, request func() error) {
 	assert.ErrorIs(t, err, tm.ErrLockConflict, name)
 }
 
-// withDeadline reports a deadline, but does not end then. So only the filter can end a wait.
+// withDeadline is a context that reports a deadline, but does not end at that deadline. So only the filter can end a
+// wait.
 type withDeadline struct {
 	context.Context
 	at time.Time
@@ -130,8 +131,8 @@ type withDeadline struct {
 
 func (c withDeadline) Deadline() (time.Time, bool) { return c.at, true }
 
-// awaitTimeout returns once the consumer's time-out of 1 ms has passed.
-func awaitTimeout() { time.Sleep(2 * time.Millisecond) } // no event marks the time-out
+// awaitTimeout returns once the consumer's timeout of 1 ms has passed.
+func awaitTimeout() { time.Sleep(2 * time.Millisecond) } // there is no event to wait for
 
 // The consumer times out, falls back and commits. Its abandoned attempt must not write when the row becomes free.
 func TestAnAbandonedAttemptLeavesTheQueue(t *testing.T) {
@@ -145,7 +146,7 @@ func TestAnAbandonedAttemptLeavesTheQueue(t *testing.T) {
 			return err
 		}}, nil))
 		ctx, buyer := s.begin()
-		ctx, cancel := context.WithTimeout(ctx, time.Second) // for Triple, which ignores the option
+		ctx, cancel := context.WithTimeout(ctx, time.Second) // needed for triple, which ignores WithCallRequestTimeout
 		defer cancel()
 		var reply string
 		require.Error(t, remote.conn.CallUnary(ctx, []any{"word"}, &reply, "Run", client.WithCallRequestTimeout(time.Second)))

@@ -13,12 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
-// Handler does what a test tells it.
+// Handler is a service that calls the test's function.
 type Handler struct{ handle func(context.Context) error }
 
 func (h *Handler) Take(ctx context.Context, item string) (string, error) { return item, h.handle(ctx) }
 
-// dubbo-go's filters for OpenTelemetry may come before ours or after them.
+// dubbo-go's filters for OpenTelemetry may come before or after Qiao's filters.
 func TestOneTrace(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		for name, filters := range map[string]struct{ consumer, provider string }{

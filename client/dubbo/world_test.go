@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// service is one application with a database of its own.
+// service is an application with its own database.
 type service struct {
 	t *testing.T
 	*qiao.Client
@@ -83,7 +83,8 @@ func (s *Stock) Take(ctx context.Context, item string, n int32) (int64, error) {
 
 var errStop = errors.New("stop")
 
-// The consumer begins and writes, the provider writes: both or neither.
+// The consumer begins a transaction, and both the consumer and the provider write. Either both writes are kept, or
+// neither.
 func TestAT(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		coordinator := servertest.Start(t)
@@ -116,8 +117,7 @@ func TestAT(t *testing.T) {
 	})
 }
 
-// A stream that breaks, at either end, rolls back what its handler had done for
-// earlier messages.
+// If a stream breaks at either end, the work that its handler has done for earlier messages is rolled back.
 func TestAStreamThatIsCut(t *testing.T) {
 	coordinator := servertest.Start(t)
 	orders := newService(t, coordinator, "orders")
@@ -128,7 +128,7 @@ func TestAStreamThatIsCut(t *testing.T) {
 		switch w {
 		case "fail":
 			return "", errStop
-		case "wait": // for the caller to go away
+		case "wait": // wait until the caller has gone
 			waiting <- struct{}{}
 			<-ctx.Done()
 			close(ended)
@@ -177,7 +177,7 @@ func TestAStreamThatIsCut(t *testing.T) {
 			require.NoError(t, s.Send(wrapperspb.String("wait")))
 			<-waiting
 			cancel()
-			// dubbo-go tells the provider when the stream is used again, not before.
+			// dubbo-go notifies the provider of the cancellation only when the stream is next used.
 			err := s.Receive(new(word))
 			<-ended // the handler's context has ended too
 			return err

@@ -24,8 +24,8 @@ const rewind = time.Minute
 type broker interface {
 	// check returns an error if the service's topics have no route.
 	check(ctx context.Context) error
-	// send makes one attempt to send m. via is used only for a reply to a Java consumer, and is the address of the
-	// broker that stored the request.
+	// send makes one attempt to send m. requestBroker is the address of the broker that stored the request. It is used
+	// only for a reply to a Java consumer.
 	send(ctx context.Context, m *primitive.Message, via string) error
 	// receiveRequests and receiveReplies call handle for each message. They return once ctx has ended and handle will
 	// not be called again.
@@ -82,6 +82,7 @@ func (r *rocketMQ) send(ctx context.Context, m *primitive.Message, via string) e
 	case r.topic + replySuffix:
 		return r.replies.Send(ctx, encoded)
 	}
+	// Any other topic is RocketMQ's built-in reply topic, which Java consumers use.
 	return r.client.Reply(ctx, via, m.Topic, encoded)
 }
 

@@ -35,7 +35,7 @@ func javaCaller(t *testing.T) string {
 
 func TestJavaCallerCompiles(t *testing.T) { javaCaller(t) }
 
-// repeating sends each message twice, and reports each request that has been received.
+// repeating is a broker that sends each message twice, and reports each request that has been received.
 type repeating struct {
 	broker
 	received chan struct{}
@@ -133,7 +133,8 @@ func testJavaCaller(t *testing.T) {
 	require.NoError(t, inTransaction(t, func(ctx context.Context, x string) {
 		require.Equal(t, x, must(call(ctx, "")))
 		out := runJavaCaller(t, x)
-		// RocketMQ's Java client gives a name server or a connection three seconds, which a stalled machine exceeds.
+		// RocketMQ's Java client waits only three seconds for a name server or a connection. A stalled machine exceeds
+		// that, so retry.
 		for n := 0; n < 3 && strings.Contains(out, "rocketmq.remoting.exception.Remoting"); n++ {
 			out = runJavaCaller(t, x)
 		}
@@ -146,7 +147,7 @@ func testJavaCaller(t *testing.T) {
 func runJavaCaller(t *testing.T, x string) string {
 	java := testenv.Java(os.Getenv("CALLER"), "-Duser.home="+t.TempDir(), "--add-opens=java.base/java.lang=ALL-UNNAMED",
 		"--add-opens=java.base/java.math=ALL-UNNAMED", "qiao.Caller", nameServer, Topic("qiao.Stock"), x)
-	defer time.AfterFunc(2*time.Minute, func() { _ = java.Process.Kill() }).Stop() // it hangs without an answer
+	defer time.AfterFunc(2*time.Minute, func() { _ = java.Process.Kill() }).Stop() // The program hangs if it gets no reply.
 	out, _ := java.CombinedOutput()
 	return string(out)
 }

@@ -44,7 +44,12 @@ type invoker struct {
 func (p *mqProtocol) Refer(url *common.URL) base.Invoker {
 	ctx, cancel := context.WithCancel(context.Background())
 	i := &invoker{
-		BaseInvoker: base.NewBaseInvoker(url), p: p, url: url, tag: rand.Text(), destroyed: ctx.Done(), disconnect: cancel,
+		BaseInvoker: base.NewBaseInvoker(url),
+		p:           p,
+		url:         url,
+		tag:         rand.Text(),
+		destroyed:   ctx.Done(),
+		disconnect:  cancel,
 	}
 	p.invokers.Store(i, nil)
 	i.broker, i.invalid = p.connect(ctx, url)
@@ -107,6 +112,7 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	if kind != nil && kind != constant.CallUnary || i.url.GetParamBool(constant.AsyncKey, false) {
 		return nil, errors.New("streams and asynchronous calls are not supported: make a unary call")
 	}
+
 	arguments := slices.Clone(inv.Arguments())
 	for n, argument := range arguments {
 		var err error
@@ -115,6 +121,7 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 			return nil, err
 		}
 	}
+
 	attachments := map[string]any{}
 	maps.Copy(attachments, inv.Attachments())
 	// Overwrite any group and version that were forwarded from the caller's own request.
@@ -122,6 +129,7 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	if token := i.url.GetParam(constant.TokenKey, ""); token != "" {
 		attachments[constant.TokenKey] = token
 	}
+
 	deadline, _ := ctx.Deadline()
 	frame, err := encode(impl.DubboPackage{
 		Header: impl.DubboHeader{Type: impl.PackageRequest_TwoWay},
@@ -134,6 +142,7 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	if err != nil {
 		return nil, err
 	}
+
 	m := primitive.NewMessage(topicOf(i.url), frame)
 	m.WithProperty(primitive.PropertyCorrelationID, rand.Text())
 	m.WithProperty(primitive.PropertyKeys, xid.FromContext(ctx))
@@ -156,6 +165,7 @@ func (i *invoker) exchange(ctx context.Context, m *primitive.Message, into any) 
 	select {
 	case reply := <-replies:
 		r, err := decodeReply(reply.Body, into)
+		// If the request may have run in spite of its error, the transaction must not commit.
 		if err == nil && reply.GetProperty(propertyInDoubt) != "" {
 			tm.SetRollbackOnly(ctx, r.Error())
 		}

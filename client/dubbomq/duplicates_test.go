@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// selling returns work that adds a row to the table sold.
+// sellFunc returns a function that adds a row to the table sold, in the given transaction mode.
 func selling(t *testing.T, c *qiao.Client, mode, dsn string, plain *sql.DB) func(context.Context) error {
 	db := plain
 	sell := func(ctx context.Context) error {
@@ -45,7 +45,8 @@ func selling(t *testing.T, c *qiao.Client, mode, dsn string, plain *sql.DB) func
 	return sell
 }
 
-// Each request is delivered twice at once, and then twice again. Its handler has two branches.
+// Each request is delivered twice concurrently, and then twice again. Its handler has two branches, which must take
+// effect only once.
 func TestDuplicatesTakeEffectOnce(t *testing.T) {
 	for _, mode := range []string{"AT", "XA", "TCC"} {
 		t.Run(mode, func(t *testing.T) {
@@ -61,7 +62,7 @@ func TestDuplicatesTakeEffectOnce(t *testing.T) {
 			call := b.serve(t, func(ctx context.Context) error {
 				assert.NoError(t, sell(ctx))
 				if dies {
-					dies = false // a second run would succeed
+					dies = false // A second run of the handler would succeed.
 					runtime.Goexit()
 				}
 				return sell(ctx)
@@ -82,7 +83,7 @@ func TestDuplicatesTakeEffectOnce(t *testing.T) {
 				b.delivered = func(m *primitive.Message) { b.deliver(m); cancel() }
 				_, err := call(ctx, "hat")
 				assert.ErrorContains(t, err, "no answer")
-				return nil // even a caller that ignores the error cannot commit half of the work
+				return nil // Even a caller that ignores the error must not be able to commit half of the work.
 			}))
 			require.Eventually(t, soldTwo, time.Minute, time.Millisecond)
 		})
@@ -90,7 +91,7 @@ func TestDuplicatesTakeEffectOnce(t *testing.T) {
 }
 
 func TestADuplicateAfterTheEndIsNotRun(t *testing.T) {
-	open(t) // a client of another cluster
+	open(t) // The process also has a client of another cluster.
 	var request *primitive.Message
 	var runs atomic.Int32
 	b := &fakeBroker{onRequest: func(m *primitive.Message) { request = m }}
@@ -103,7 +104,8 @@ func TestADuplicateAfterTheEndIsNotRun(t *testing.T) {
 	assert.EqualValues(t, 2, runs.Load())
 }
 
-// Another delivery may be running when a provider refuses one.
+// When a provider refuses a delivery, another delivery of the same request may be running. So the transaction must not
+// commit.
 func TestARefusedDeliveryPreventsTheCommit(t *testing.T) {
 	call := new(fakeBroker).serve(t, noWork)
 	require.NoError(t, extension.GracefulShutdownCallbacks()[Name](t.Context()))

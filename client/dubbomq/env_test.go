@@ -40,7 +40,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// Stock is the service of the tests.
+// Stock is the Dubbo service that the tests call.
 type Stock struct{ work func(context.Context) error }
 
 func (s *Stock) Take(ctx context.Context, item string) (string, error) {
@@ -53,7 +53,7 @@ func (s *Stock) Take(ctx context.Context, item string) (string, error) {
 	return item + xid.FromContext(ctx), s.work(ctx)
 }
 
-// Echo has the form of a method that is generated from Protobuf.
+// Echo has the signature of a method that is generated from Protobuf.
 func (s *Stock) Echo(ctx context.Context, item *wrapperspb.StringValue) (*wrapperspb.StringValue, error) {
 	answer, err := s.Take(ctx, item.Value)
 	return wrapperspb.String(answer), err
@@ -107,7 +107,7 @@ func inTransaction(t *testing.T, f func(ctx context.Context, x string)) error {
 	})
 }
 
-// fakeBroker gives each request to the registered provider twice at once, and waits for both.
+// fakeBroker delivers each request to the registered provider twice concurrently, and waits for both deliveries.
 type fakeBroker struct {
 	// onRequest may change a request before it is delivered, and delivered runs afterwards.
 	onRequest, delivered func(*primitive.Message)

@@ -28,6 +28,7 @@ func recoverAsError(err *error) {
 	}
 }
 
+// encode encodes p as a Dubbo frame, with Hessian 2.
 func encode(p impl.DubboPackage) (frame []byte, err error) {
 	defer recoverAsError(&err)
 	p.Header.SerialID = constant.SHessian2
@@ -77,6 +78,7 @@ func decodeRequest(frame []byte) (*invocation.RPCInvocation, int64, error) {
 	return invocation.NewRPCInvocation(p.Service.Method, body[impl.ArgsKey].([]any), attachments), p.Header.ID, nil
 }
 
+// encodeReply encodes r as the reply frame for the request with the given id.
 func encodeReply(id int64, r result.Result) ([]byte, error) {
 	value, err := marshalProtobuf(r.Result())
 	if err != nil {
@@ -95,6 +97,8 @@ func encodeReply(id int64, r result.Result) ([]byte, error) {
 	})
 }
 
+// decodeReply decodes a reply frame, and stores its value in the pointer into. A Protobuf message arrives as Hessian
+// bytes, so it needs a second decoding step.
 func decodeReply(frame []byte, into any) (result.Result, error) {
 	if into == nil {
 		into = new(any)

@@ -119,7 +119,7 @@ func TestProtobufMessages(t *testing.T) {
 
 func TestConsumersKeepCallingWhenOneProviderCloses(t *testing.T) {
 	call := new(fakeBroker).serve(t, func(ctx context.Context) error {
-		// As dubbo-go's filter marks replies after SIGTERM.
+		// Mark the reply in the same way as dubbo-go's filter does after SIGTERM.
 		ctx.Value(constant.AttachmentKey).(map[string]any)[constant.GracefulShutdownClosingKey] = "true"
 		return nil
 	})

@@ -45,7 +45,7 @@ type provider struct {
 	slots    chan struct{}
 	handlers sync.WaitGroup
 	drained  chan struct{} // closed when receiving has stopped and all handlers have returned
-	closing  atomic.Bool
+	closing  atomic.Bool   // set when drain has stopped waiting; from then on, requests are refused
 }
 
 // Export starts a provider for a service. If that fails, it logs the error and returns nil, which makes dubbo-go's
@@ -67,6 +67,8 @@ func (p *mqProtocol) Export(invoker base.Invoker) base.Exporter {
 	return s
 }
 
+// start connects to RocketMQ, waits until the service's topics have routes, and begins to receive requests in the
+// background.
 func (s *provider) start() (err error) {
 	var ctx context.Context
 	ctx, s.disconnect = context.WithCancel(context.Background())
@@ -79,6 +81,7 @@ func (s *provider) start() (err error) {
 	if err := retry(starting, func() error { return s.broker.check(starting) }); err != nil {
 		return err
 	}
+
 	// All Dubbo groups and versions of an interface share one topic. Each has its own RocketMQ consumer group, reads
 	// the whole topic, and handles only its own requests.
 	group := fmt.Sprintf("%.100s_%.8x", topicOf(s.url), sha256.Sum256([]byte(s.url.ServiceKey())))
@@ -145,6 +148,8 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	if ctx.Err() != nil {
 		return errors.New("it expired before it arrived: check the backlog and the clocks")
 	}
+
+	// A request that cannot be decoded still gets a reply, which carries the error.
 	inv, frameID, err := decodeRequest(m.Body)
 	if s.serviceKey(m, inv, err == nil) != s.url.ServiceKey() {
 		return nil
@@ -153,6 +158,7 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	if err == nil {
 		frame, err = s.run(ctx, id, frameID, inv)
 	}
+
 	reply := s.replyTo(m)
 	switch {
 	case errors.Is(err, errDuplicate):

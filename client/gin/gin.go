@@ -49,11 +49,14 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			c.Next()
 			return
 		}
+
 		c.Set(inflight.ContextKey, ctx.Value(inflight.ContextKey))
 		if !httpreply.MayWrap(ctx, c.Writer) {
 			httpreply.ServeUnwrapped(ctx, c.Writer, in, c.Next)
 			return
 		}
+
+		// Buffer the reply, so that the receipt can be added to its headers after the handlers have returned.
 		w := &writer{ResponseWriter: c.Writer, scope: inflight.ScopeOf(ctx), size: c.Writer.Size()}
 		defer func() { c.Writer = w.ResponseWriter }()
 		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(held nethttp.ResponseWriter, r *nethttp.Request) {

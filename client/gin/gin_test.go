@@ -71,7 +71,7 @@ func TestTheTransactionTravels(t *testing.T) {
 	}
 }
 
-// gin uses its contexts again: no request sees another's transaction.
+// gin reuses its contexts, but a request must never see the transaction of another request.
 func TestRequestsDoNotSeeEachOther(t *testing.T) {
 	url := serve(t, carry.Policy{})
 	var callers sync.WaitGroup
@@ -113,7 +113,7 @@ func TestWhatCannotBeJoined(t *testing.T) {
 	}
 }
 
-// tagged is a context that cannot be compared, as other middleware may make one.
+// tagged is a context type that is not comparable. Other middleware may create such contexts.
 type tagged struct {
 	context.Context
 	tags map[string]string

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
-// traced gives the request a context in its caller's trace, as otelgin's middleware does.
+// traced is a middleware that puts the caller's trace into the request's context, as otelgin's middleware does.
 func traced(c *gogin.Context) {
 	before := c.Request.Context()
 	c.Request = c.Request.WithContext(otel.GetTextMapPropagator().Extract(before, propagation.HeaderCarrier(c.Request.Header)))
@@ -24,7 +24,7 @@ func traced(c *gogin.Context) {
 	c.Request = c.Request.WithContext(before)
 }
 
-// OpenTelemetry's middleware may come before ours or after it.
+// OpenTelemetry's middleware may come before or after Qiao's middleware.
 func TestOneTrace(t *testing.T) {
 	gogin.SetMode(gogin.TestMode)
 	for name, both := range map[string][]gogin.HandlerFunc{

@@ -11,8 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
-// writer is the gin.ResponseWriter that handlers get in a transaction. It writes to held, which buffers the reply so
-// that the receipt can be added to its headers. The embedded original writer only stores the status until then.
+// writer is the gin.ResponseWriter that handlers get in a transaction. It writes to the field buffered, which holds
+// back the reply so that the receipt can be added to its headers. The embedded original writer only stores the status
+// until then.
 type writer struct {
 	gogin.ResponseWriter
 	held  nethttp.ResponseWriter
@@ -54,7 +55,7 @@ func (w *writer) Flush() {
 }
 
 func (w *writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	w.size = max(w.size, 0)
+	w.size = max(w.size, 0) // A hijacked reply counts as written.
 	return nethttp.NewResponseController(w.held).Hijack()
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// goService executes each word as a statement in its database, under AT.
+// goService is a gRPC service that executes each message as an SQL statement in its database, under AT.
 type goService struct {
 	app    *client.Client
 	db     *sql.DB
@@ -63,7 +63,7 @@ func (s *goService) execute(ctx context.Context, statement string) (string, erro
 	return seen(ctx), err
 }
 
-// executeAll answers each statement of a stream.
+// executeAll executes each statement that arrives on a stream, and sends a reply for it.
 func (s *goService) executeAll(ctx context.Context, recv func() (string, error), send func(string) error) error {
 	for {
 		statement, err := recv()

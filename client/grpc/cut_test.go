@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A stream breaks after the first of its two changes: the function's error rolls
-// the transaction back, and with it what the handler had done.
+// A stream breaks after the first of its two changes. The function's error must roll back the transaction, including
+// the change that the handler has made.
 func TestACutStreamIsRolledBack(t *testing.T) {
 	s := startGo(t, servertest.Start(t))
 	err := s.app.TM().Run(t.Context(), tm.Options{Name: "cut"}, func(ctx context.Context) error {
@@ -34,7 +34,7 @@ func TestACutStreamIsRolledBack(t *testing.T) {
 	assert.Equal(t, 0, s.balance(t))
 }
 
-// The server dies, or the network, with it: the same.
+// If the server or the network fails during a stream, the transaction must also be rolled back.
 func TestAServerThatGoesIsRolledBack(t *testing.T) {
 	s := startGo(t, servertest.Start(t))
 	began := make(chan struct{})
@@ -56,7 +56,7 @@ func TestAServerThatGoesIsRolledBack(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, talking.SendMsg(message(add)))
 		<-began
-		go stop() // cuts connections, then waits for handlers
+		go stop() // stop closes the connections, and then waits for the handlers.
 		_, err = talking.hear()
 		close(release)
 		return err
@@ -65,8 +65,8 @@ func TestAServerThatGoesIsRolledBack(t *testing.T) {
 	assert.Equal(t, 0, s.balance(t))
 }
 
-// A handler that goes on after the transaction has ended changes nothing: its
-// branch is refused, and its local transaction with it.
+// A handler that keeps running after the transaction has ended must change nothing. The coordinator refuses its branch,
+// so its local transaction is rolled back.
 func TestAHandlerThatIsTooLate(t *testing.T) {
 	s := startGo(t, servertest.Start(t))
 	began := make(chan struct{})
@@ -79,7 +79,7 @@ func TestAHandlerThatIsTooLate(t *testing.T) {
 		}
 		close(began)
 		<-release
-		_, err = s.execute(context.WithoutCancel(ctx), word) // a handler that ignores that its stream is cut
+		_, err = s.execute(context.WithoutCancel(ctx), word) // The handler ignores that its stream was cancelled.
 		late <- err
 		return err
 	}}, carry.Policy{})
@@ -98,8 +98,8 @@ func TestAHandlerThatIsTooLate(t *testing.T) {
 	assert.Equal(t, 0, s.balance(t))
 }
 
-// An XID that is well formed but that no coordinator knows: the first branch is
-// refused, and its local transaction with it.
+// If an XID is well formed but unknown to the coordinator, the first branch is refused, and its local transaction is
+// rolled back.
 func TestAnUnknownTransaction(t *testing.T) {
 	s := startGo(t, servertest.Start(t))
 	_, err := ask(xid.NewContext(t.Context(), xid.New("127.0.0.1:1", 42)), dial(t, s.target), add)

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// carries requires that a gateway passes the metadata on.
+// requireForwardsTransaction checks that a gateway forwards the transaction's metadata, for unary calls and for
+// streams.
 func carries(t *testing.T, gateway string) {
 	t.Helper()
 	conn := dial(t, gateway)
@@ -29,7 +30,7 @@ func carries(t *testing.T, gateway string) {
 	require.NoError(t, s.CloseSend())
 }
 
-// nginx passes the metadata on with the settings of docs/gateways.md.
+// With the settings in docs/gateways.md, nginx forwards the transaction's metadata.
 func TestThroughNginx(t *testing.T) {
 	t.Parallel()
 	carries(t, testenv.Nginx(t, `server {
@@ -39,7 +40,7 @@ func TestThroughNginx(t *testing.T) {
 	}`))
 }
 
-// Envoy does so with the configuration that is there.
+// With the configuration in docs/gateways.md, Envoy forwards the transaction's metadata.
 func TestThroughEnvoy(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/gateways.md")

@@ -63,6 +63,7 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	}
 	op := inflight.StartCall(ctx, method)
 	defer func() { op.Done(err) }()
+
 	ctx, call := outgoing(ctx, method)
 	if err := callfault.Inject(ctx, callfault.RPC, method, func() { _ = invoke(ctx, method, request, reply, conn, opts...) }); err != nil {
 		return call.Done(status.Error(codes.Unavailable, err.Error()))

@@ -26,7 +26,7 @@ const (
 	other  = "10.0.0.8:8091:43"
 )
 
-// seen is what the echoing handlers tell of their context.
+// describeContext returns the XID and the branch type of ctx. The echo handlers reply with this text.
 func seen(ctx context.Context) string { return xid.FromContext(ctx) + " " + xid.BranchType(ctx) }
 
 var echo = handlers{
@@ -35,7 +35,7 @@ var echo = handlers{
 		for {
 			word, err := recv()
 			if err != nil {
-				return nil // the caller has said all
+				return nil // The caller has finished sending.
 			}
 			if err := send(word + ": " + seen(ctx)); err != nil {
 				return err
@@ -59,7 +59,7 @@ func TestTheTransactionTravels(t *testing.T) {
 
 		s, err := talk(ctx, conn)
 		require.NoError(t, err)
-		for range 3 { // every message of the stream
+		for range 3 { // Every message of the stream must be in the transaction.
 			got, err := s.say("hello")
 			require.NoError(t, err)
 			assert.Equal(t, "hello: "+want, got)
@@ -70,8 +70,8 @@ func TestTheTransactionTravels(t *testing.T) {
 	}
 }
 
-// Calls of many transactions, and of none, share a connection, and the server its
-// goroutines: none sees another's.
+// Calls of many transactions, and calls outside of any, share one connection and the server's goroutines. A call must
+// never see the transaction of another call.
 func TestCallsDoNotSeeEachOther(t *testing.T) {
 	conn := dial(t, serve(t, &echo, carry.Policy{}))
 	var callers sync.WaitGroup
@@ -95,7 +95,7 @@ func TestCallsDoNotSeeEachOther(t *testing.T) {
 	callers.Wait()
 }
 
-// recorded keeps the metadata that a server got.
+// recordMetadata returns handlers that store the metadata of each call in md.
 func recorded(md *metadata.MD) *handlers {
 	return &handlers{
 		ask: func(ctx context.Context, _ string) (string, error) {
@@ -109,7 +109,7 @@ func TestTheCallersMetadataStay(t *testing.T) {
 	var got metadata.MD
 	conn := dial(t, serve(t, recorded(&got), carry.Policy{}))
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "secret", "many", "1", "many", "2", "raw-bin", "\x00\xff",
-		"TX_XID", other, "Seata_Xid", other, "tx_branch_type", "TCC") // as a service does that forwards all it got
+		"TX_XID", other, "Seata_Xid", other, "tx_branch_type", "TCC") // Imitate a service that forwards all received metadata.
 	sent := xid.NewContext(ctx, theXID)
 	before, _ := metadata.FromOutgoingContext(sent)
 	_, err := ask(sent, conn, "")
@@ -123,12 +123,13 @@ func TestTheCallersMetadataStay(t *testing.T) {
 	assert.Equal(t, []string{"AT"}, got["tx_branch_type"])
 	assert.Empty(t, got["seata_xid"])
 
-	_, err = ask(ctx, conn, "") // outside of a transaction what is forwarded is forwarded
+	_, err = ask(ctx, conn, "") // Outside of a transaction, forwarded metadata is sent unchanged.
 	require.NoError(t, err)
 	assert.Equal(t, []string{other}, got["tx_xid"])
 }
 
-// raw opens a connection without the interceptors, to send what they would not.
+// dialWithoutInterceptors opens a connection without Qiao's interceptors, so that a test can send metadata that they
+// would not send.
 func raw(t *testing.T, target string) *gogrpc.ClientConn {
 	return dial(t, target, gogrpc.WithUserAgent("raw"))
 }
@@ -175,7 +176,7 @@ func TestWhatCannotBeJoined(t *testing.T) {
 	assert.Equal(t, theXID+" AT", got, "the same one twice is one")
 }
 
-// The interceptors of the application keep their place and their context.
+// The application's own interceptors keep their position in the chain, and their context values.
 func TestInChainWithOthers(t *testing.T) {
 	type key struct{}
 	target := serve(t, &echo, carry.Policy{})
@@ -196,8 +197,7 @@ func TestInChainWithOthers(t *testing.T) {
 	assert.Equal(t, []string{"outer", "inner 7 [" + theXID + "]"}, order)
 }
 
-// A stream that is cut ends the handler's context, which stays in its transaction
-// to the end.
+// When a stream is cancelled, the handler's context is cancelled too, but it still carries the transaction.
 func TestACutStream(t *testing.T) {
 	ended := make(chan string, 1)
 	h := handlers{talk: func(ctx context.Context, recv func() (string, error), send func(string) error) error {
@@ -224,7 +224,7 @@ func TestACutStream(t *testing.T) {
 	assert.Equal(t, "Canceled context canceled "+theXID+" AT", <-ended)
 }
 
-// What a handler answers is what the caller gets.
+// The caller gets the handler's error unchanged.
 func TestErrorsComeThrough(t *testing.T) {
 	want := status.Error(codes.FailedPrecondition, "no stock")
 	h := handlers{

@@ -23,12 +23,12 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// together is a service in Go on SQLite and one in Java on MySQL, of which each
-// calls the other over gRPC, with Seata's interceptors on Java's side.
+// javaAndGo is a test environment with a Go service on SQLite and a Java service on MySQL. They call each other over
+// gRPC. The Java service uses Seata's interceptors.
 type together struct {
 	*goService
 	java     *javapeer.Peer
-	javaAt   string // the target of Java's service
+	javaAt   string // the gRPC target of the Java service
 	javaRows *sql.DB
 }
 
@@ -139,7 +139,7 @@ func (w *together) testGoBegins(t *testing.T, stream bool) {
 		})
 		if fails {
 			assert.ErrorContains(t, err, "nothing")
-			// Java's first rollback may take longer than the coordinator waits before it answers.
+			// Java's first rollback may be so slow that the coordinator replies before it has finished.
 			require.Eventually(t, func() bool { return read(t, w.javaRows) == before && w.balance(t) == here }, 4*time.Minute, 20*time.Millisecond, "all is undone")
 			continue
 		}
@@ -148,7 +148,8 @@ func (w *together) testGoBegins(t *testing.T, stream bool) {
 	}
 }
 
-// In a try neither side has AT protect what the other is asked to do.
+// testBranchType checks that a call from a TCC try function does not use AT in the called service, whether Go or Java
+// is the caller.
 func (w *together) testBranchType(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()

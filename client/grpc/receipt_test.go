@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// running is a service that runs fn for a call, and for a stream after its first message.
+// handlersFor returns handlers that run fn for each unary call, and for each stream after sending its first message.
 func running(fn carrytest.Func) *handlers {
 	return &handlers{
 		ask: func(ctx context.Context, _ string) (string, error) { return "", fn(ctx) },

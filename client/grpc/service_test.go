@@ -19,11 +19,10 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// text is every message of the test's service.
+// text is the type of all messages of the test service.
 type text = wrapperspb.StringValue
 
-// handlers are the service qiao.Test: Ask, one message for one; Talk, streams both
-// ways.
+// handlers implements the service qiao.Test. Its method Ask is unary, and its method Talk is a bidirectional stream.
 type handlers struct {
 	ask  func(ctx context.Context, question string) (string, error)
 	talk func(ctx context.Context, recv func() (string, error), send func(string) error) error
@@ -66,7 +65,7 @@ func serve(t *testing.T, h *handlers, p carry.Policy, opts ...gogrpc.ServerOptio
 	return target
 }
 
-// serveUntil runs the service until stop or the end of the test.
+// serveUntil runs the service until stop is called or the test ends.
 func serveUntil(t *testing.T, h *handlers, p carry.Policy, opts ...gogrpc.ServerOption) (target string, stop func()) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -77,14 +76,14 @@ func serveUntil(t *testing.T, h *handlers, p carry.Policy, opts ...gogrpc.Server
 	go func() { served <- server.Serve(listener) }()
 	t.Cleanup(func() {
 		server.Stop()
-		if err := <-served; !errors.Is(err, gogrpc.ErrServerStopped) { // a skipped test may stop it before it serves
+		if err := <-served; !errors.Is(err, gogrpc.ErrServerStopped) { // A skipped test may stop the server before it has started.
 			require.NoError(t, err)
 		}
 	})
 	return listener.Addr().String(), server.Stop
 }
 
-// dial returns a connection, by default with the interceptors.
+// dial returns a connection to target. If opts is nil, the connection uses Qiao's interceptors.
 func dial(t *testing.T, target string, opts ...gogrpc.DialOption) *gogrpc.ClientConn {
 	t.Helper()
 	if opts == nil {
@@ -102,7 +101,7 @@ func ask(ctx context.Context, conn *gogrpc.ClientConn, question string) (string,
 	return answer.GetValue(), err
 }
 
-// stream is a client's end of Talk.
+// stream is the client's end of a Talk stream.
 type stream struct{ gogrpc.ClientStream }
 
 func talk(ctx context.Context, conn *gogrpc.ClientConn) (stream, error) {
@@ -110,14 +109,14 @@ func talk(ctx context.Context, conn *gogrpc.ClientConn) (stream, error) {
 	return stream{s}, err
 }
 
-// message is what a service of the test understands.
+// message wraps s in a message of the test service.
 func message(s string) *text { return wrapperspb.String(s) }
 
 func (s stream) say(word string) (string, error) {
 	if err := s.SendMsg(wrapperspb.String(word)); err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}
-	return s.hear() // EOF of a send: the reason comes with the receive
+	return s.hear() // If the send returned io.EOF, the receive returns the real error.
 }
 
 func (s stream) hear() (string, error) {

@@ -19,8 +19,9 @@ type clientStream struct {
 	call *carry.Outgoing
 	// callerErr is the Err method of the caller's context.
 	callerErr func() error
-	// single is true if the server sends only one message.
-	single       bool
+	// singleReply is true if the server sends only one message.
+	single bool
+	// begun is true once RecvMsg has been called. ended is true once the call's result is final.
 	begun, ended bool
 }
 
@@ -38,6 +39,7 @@ func (s *clientStream) RecvMsg(m any) error {
 		}
 		return s.call.Done(err, s.Trailer())
 	}
+
 	header, _ := s.Header()
 	var trailer metadata.MD
 	if s.ended {
@@ -56,7 +58,8 @@ func (s *clientStream) RecvMsg(m any) error {
 type serverStream struct {
 	gogrpc.ServerStream
 	context func() context.Context
-	begin   func()
+	// beforeSend adds the provisional receipt to the headers. Only its first call has an effect.
+	begin func()
 }
 
 func (s serverStream) Context() context.Context { return s.context() }

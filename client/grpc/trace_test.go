@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
-// traced gives each call a context, as otelgrpc's stats handlers do.
+// traced is a stats handler that replaces the context of each call, as otelgrpc's stats handlers do.
 type traced func(ctx context.Context) context.Context
 
 func (f traced) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return f(ctx) }

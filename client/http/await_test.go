@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// failing answers 500 after it has called itself.
+// failing is a handler that calls the function, and then replies with status 500.
 type failing func()
 
 func (f failing) RoundTrip(*nethttp.Request) (*nethttp.Response, error) {

@@ -30,14 +30,14 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// ledger is an application whose one operation adds an entry.
+// ledger is a test application with a single operation, which adds an entry.
 type ledger struct {
 	app     *client.Client
 	db      *sql.DB
 	add     carrytest.Func
 	entries func() int64
-	hazard  atomic.Value // the kind that was logged last
-	// logged gets a value when a hazard is logged.
+	hazard  atomic.Value // the kind of the last hazard that was logged
+	// logged receives a value when a hazard is logged.
 	logged chan struct{}
 }
 
@@ -109,7 +109,8 @@ func openLedgerWith(t *testing.T, mode string, settings client.Config) *ledger {
 	return l
 }
 
-// scenario is a flow that commits so many entries. If it has a hazard and is checked, it fails and leaves none.
+// scenario is a flow of calls that commits the given number of entries. If it has a hazard and the transaction is
+// checked, it must fail and leave no entries.
 type scenario struct {
 	entries         int64
 	hazard, refusal string
@@ -138,7 +139,7 @@ func (s scenario) run(t *testing.T, mode string) {
 	}
 }
 
-// losingFirstReply breaks the connection after the first run of fn.
+// losingFirstReply returns a handler that runs fn. After the first run, it breaks the connection instead of replying.
 func losingFirstReply(fn carrytest.Func) nethttp.HandlerFunc {
 	var lost atomic.Bool
 	return handle(func(ctx context.Context) error {
@@ -189,7 +190,7 @@ func TestCheckedTransactions(t *testing.T) {
 	}
 }
 
-// From about the tenth hop, calls have the path of their caller.
+// From about the tenth hop on, a call has the same path as its caller. A repeated call must still be detected.
 func TestALongChain(t *testing.T) {
 	chain := func(last nethttp.RoundTripper) func(*testing.T, carrytest.Func) carrytest.Func {
 		return func(t *testing.T, add carrytest.Func) carrytest.Func {
@@ -220,7 +221,7 @@ func TestAReadMayAnswerThatAJobIsStillRunning(t *testing.T) {
 	}}.run(t, "TCC")
 }
 
-// caching answers all requests with the first reply.
+// caching returns a handler that replies to all requests with the first reply of next.
 func caching(next nethttp.Handler) nethttp.HandlerFunc {
 	first := httptest.NewRecorder()
 	var once sync.Once

@@ -17,6 +17,7 @@ func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, er
 	if isStream(r) {
 		return t.base().RoundTrip(r)
 	}
+
 	var unreadable error
 	lost := callfault.Inject(r.Context(), callfault.RPC, name, func() { unreadable = t.sendAndDiscard(r) })
 	if err := cmp.Or(unreadable, lost); err != nil {

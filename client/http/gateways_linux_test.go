@@ -21,15 +21,15 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// behind is a service behind a gateway.
+// backend is a service behind a gateway.
 type behind struct {
 	t       *testing.T
 	address string
-	seen    atomic.Value // the transaction of the last call
+	seen    atomic.Value // the XID and branch type of the last call
 	calls   atomic.Int32
 }
 
-// serveBehind starts the service. It breaks the connection of a call to /fail.
+// startBackend starts the service. For a call to /fail, it breaks the connection.
 func serveBehind(t *testing.T) *behind {
 	b := &behind{t: t}
 	service := httptest.NewServer(qiaohttp.Middleware(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
@@ -45,10 +45,10 @@ func serveBehind(t *testing.T) *behind {
 	return b
 }
 
-// call asks a gateway, in a transaction, and returns the status.
+// call sends a request in a transaction to a gateway, and returns the response's status.
 func (b *behind) call(gateway, path string) int {
 	b.t.Helper()
-	// PUT may be repeated, by HTTP's rules.
+	// Use PUT, because HTTP allows a gateway to repeat that method.
 	r, err := nethttp.NewRequestWithContext(xid.WithBranchType(xid.NewContext(b.t.Context(), "10.0.0.7:8091:42"), xid.TypeTCC),
 		nethttp.MethodPut, "http://"+gateway+path, strings.NewReader("x"))
 	require.NoError(b.t, err)
@@ -61,7 +61,8 @@ func (b *behind) call(gateway, path string) int {
 	return response.StatusCode
 }
 
-// carries requires that a gateway between services passes the transaction on, and that one at the edge does not.
+// checkGateways checks that the internal gateway forwards the transaction, and that the edge gateway does not.
+// brokenStatus is the status with which the gateway reports a broken connection.
 func (b *behind) carries(within, edge string, broken int) {
 	b.t.Helper()
 	require.Equal(b.t, 200, b.call(within, "/"))
@@ -74,7 +75,7 @@ func (b *behind) carries(within, edge string, broken int) {
 	assert.Equal(b.t, " ", b.seen.Load(), "nobody outside joins a transaction")
 }
 
-// configurations returns those of docs/gateways.md under a heading.
+// configurations returns the configuration blocks under a heading of docs/gateways.md.
 func configurations(t *testing.T, heading, language string) (blocks []string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/gateways.md")
@@ -88,18 +89,18 @@ func configurations(t *testing.T, heading, language string) (blocks []string) {
 	return blocks
 }
 
-// nginx passes on what docs/gateways.md says, with the configurations that are there.
+// With the configurations in docs/gateways.md, nginx behaves as that page describes.
 func TestThroughNginx(t *testing.T) {
 	t.Parallel()
 	blocks := configurations(t, "nginx", "nginx")
 	b := serveBehind(t)
-	// The names in the page's upstreams are this service, twice.
+	// Replace both upstream servers of the page's configuration with this service.
 	upstreams := regexp.MustCompile(`server +[a-z0-9-]+:8080;`)
 	b.carries(testenv.Nginx(t, upstreams.ReplaceAllString(blocks[0], "server "+b.address+";")),
 		testenv.Nginx(t, upstreams.ReplaceAllString(blocks[1], "server "+b.address+";")), 502)
 }
 
-// So does Envoy.
+// With the configurations in docs/gateways.md, Envoy behaves as that page describes.
 func TestThroughEnvoy(t *testing.T) {
 	t.Parallel()
 	blocks := configurations(t, "Envoy", "yaml")
@@ -110,7 +111,7 @@ func TestThroughEnvoy(t *testing.T) {
 	b.carries(testenv.Envoy(t, blocks[0], b.address), testenv.Envoy(t, edge, b.address), 503)
 }
 
-// With its defaults nginx drops TX_XID, and repeats a PUT whose connection breaks.
+// With its default settings, nginx drops TX_XID, and repeats a PUT whose connection breaks.
 func TestThroughNginxWithItsDefaults(t *testing.T) {
 	type fn = carrytest.Func
 	through := func(t *testing.T, h nethttp.Handler, join bool) fn {
@@ -126,7 +127,7 @@ func TestThroughNginxWithItsDefaults(t *testing.T) {
 	}
 }
 
-// With its defaults nginx answers 502 if the headers of a reply exceed 4 KiB.
+// With its default settings, nginx replies with 502 if the headers of a reply exceed 4 KiB.
 func TestAReceiptFitsBesideLongHeaders(t *testing.T) {
 	const calls = 150
 	for _, size := range []int{3200, 3800} {

@@ -23,7 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// replyingWith starts a service that answers like the Java starter. "#" in receipt stands for the transaction's number.
+// replyingWith starts a service that replies like the Java starter. "#" in receipt stands for the transaction's number.
 func replyingWith(t *testing.T, status int, receipt string) string {
 	return listen(t, nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		w.Header().Set(carry.KeyReceipt, strings.ReplaceAll(receipt, "#", fmt.Sprint(xid.ID(r.Header.Get(xid.Key)))))
@@ -34,7 +34,7 @@ func replyingWith(t *testing.T, status int, receipt string) string {
 
 const soldOut = "#, # threw SoldOutException"
 
-// collectHazards returns a context whose reports are kept in the returned queue.
+// collectHazards returns a context whose hazard reports are collected in the returned queue.
 func collectHazards(ctx context.Context) (context.Context, *hazard.Queue) {
 	c := &hazard.Client{Logger: slog.New(slog.DiscardHandler)}
 	return hazard.NewContext(ctx, c), &c.Unsent

@@ -53,6 +53,8 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	if t.RequireReceipt {
 		ctx = carry.RequireReceipt(ctx)
 	}
+
+	// Begin to track the call, and add the transaction's headers to a copy of the request.
 	name := r.Method
 	if r.URL != nil {
 		name += " " + r.URL.Host + r.URL.Path
@@ -71,6 +73,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		}
 		r.Header[pair[0]] = []string{pair[1]} // Set would change Seata's letter case.
 	}
+
 	if isStream(r) {
 		call.MayOutlast()
 	}
@@ -78,6 +81,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		op := inflight.StartCall(ctx, name)
 		defer func() { op.Done(failure(response, err)) }()
 	}
+
 	response, err = t.send(r, name)
 	if err != nil || response == nil {
 		return response, call.Done(err)
@@ -98,13 +102,15 @@ func awaited(r *nethttp.Request) bool {
 	return !httpreply.IsSafe(r.Method) && r.Method != nethttp.MethodConnect && r.URL != nil && !isStream(r)
 }
 
+// isStream reports whether r opens a stream: server-sent events, a Connect stream, or a gRPC call whose length is
+// unknown.
 func isStream(r *nethttp.Request) bool {
 	content := r.Header.Get("Content-Type")
 	return r.Header.Get("Accept") == "text/event-stream" || strings.HasPrefix(content, "application/connect+") ||
 		strings.HasPrefix(content, "application/grpc") && r.ContentLength <= 0
 }
 
-// failure returns err, or an error for a response whose status is 400 or above.
+// responseError returns err if it is not nil. Otherwise, it returns an error if the response's status is 400 or above.
 func failure(response *nethttp.Response, err error) error {
 	if err == nil && response != nil && response.StatusCode >= nethttp.StatusBadRequest {
 		return fmt.Errorf("status %d", response.StatusCode)

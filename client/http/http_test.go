@@ -22,7 +22,7 @@ import (
 
 const theXID = "10.0.0.7:8091:42"
 
-// echo answers with the XID that its context carries.
+// echo replies with the XID that its context carries.
 var echo = nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 	fmt.Fprint(w, xid.FromContext(r.Context()))
 })
@@ -72,7 +72,8 @@ type roundTripper func(*nethttp.Request) (*nethttp.Response, error)
 
 func (f roundTripper) RoundTrip(r *nethttp.Request) (*nethttp.Response, error) { return f(r) }
 
-// Every request of a service is looked at, and most have many headers and no transaction.
+// The middleware inspects every request of a service, and most requests have many headers and no transaction. So
+// unrelated headers must cause no allocations.
 func TestOtherHeadersCostNothing(t *testing.T) {
 	r := httptest.NewRequest(nethttp.MethodGet, "/", nil)
 	join := func() { _, _ = qiaohttp.Join(r, qiaohttp.Config{}) }
@@ -96,8 +97,7 @@ func TestTheHeaderIsWrittenAsSeataDoes(t *testing.T) {
 	assert.Nil(t, r.Header)
 }
 
-// TestEveryLetterCase writes the header name by hand: a Go client would make it
-// canonical.
+// This test writes the raw request itself, because a Go client would canonicalize the header's name.
 func TestEveryLetterCase(t *testing.T) {
 	address := serve(t, qiaohttp.Config{})[len("http://"):]
 	for _, name := range []string{"TX_XID", "tx_xid", "Tx_Xid", "tX_xId"} {
@@ -133,8 +133,8 @@ func TestMalformedHeaders(t *testing.T) {
 	}
 }
 
-// A proxy sends what it was sent: other headers, all their values, and the
-// response come through, and a header of a caller's own transaction stays.
+// A proxy must forward everything unchanged: other headers with all their values, the response, and the header of the
+// caller's transaction.
 func TestAProxyInBetween(t *testing.T) {
 	var seen nethttp.Header
 	inner := httptest.NewServer(qiaohttp.Middleware(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
@@ -150,7 +150,7 @@ func TestAProxyInBetween(t *testing.T) {
 	require.NoError(t, err)
 	proxy := httptest.NewServer(&httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(target) },
-		Transport: &qiaohttp.Transport{}, // outside of a transaction itself
+		Transport: &qiaohttp.Transport{}, // The proxy itself is outside of any transaction.
 	})
 	t.Cleanup(proxy.Close)
 
@@ -174,7 +174,7 @@ func TestAProxyInBetween(t *testing.T) {
 	c.CloseIdleConnections()
 }
 
-// closing counts what reaches it.
+// closeCounter is a RoundTripper that counts the calls of CloseIdleConnections.
 type closing struct {
 	nethttp.RoundTripper
 	closed int
@@ -186,10 +186,10 @@ func TestIdleConnectionsCanBeClosed(t *testing.T) {
 	base := &closing{}
 	(&nethttp.Client{Transport: &qiaohttp.Transport{Base: base}}).CloseIdleConnections()
 	assert.Equal(t, 1, base.closed)
-	(&qiaohttp.Transport{Base: roundTripper(nil)}).CloseIdleConnections() // has none to close
+	(&qiaohttp.Transport{Base: roundTripper(nil)}).CloseIdleConnections() // This Base has no such method.
 }
 
-// Through HTTP/2, where header names are lower case.
+// The transaction must also be passed over HTTP/2, where header names are in lower case.
 func TestOverHTTP2(t *testing.T) {
 	server := httptest.NewUnstartedServer(qiaohttp.Middleware(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		fmt.Fprint(w, r.ProtoMajor, " ", xid.FromContext(r.Context()), " ", xid.BranchType(r.Context()))
@@ -217,7 +217,7 @@ func TestForeignTransactions(t *testing.T) {
 	}
 }
 
-// A redirected request, which http.Client makes anew, is in the transaction too.
+// http.Client creates a new request to follow a redirect. That request must be in the transaction too.
 func TestARedirectTakesTheTransactionAlong(t *testing.T) {
 	target := serve(t, qiaohttp.Config{})
 	moved := httptest.NewServer(nethttp.RedirectHandler(target, nethttp.StatusTemporaryRedirect))
@@ -229,7 +229,7 @@ func TestARedirectTakesTheTransactionAlong(t *testing.T) {
 	assert.Equal(t, theXID, got)
 }
 
-// What a handler may do with its connection it may do behind the Middleware.
+// Behind the Middleware, a handler can still flush and hijack its connection.
 func TestHandlersKeepTheirConnection(t *testing.T) {
 	server := httptest.NewServer(qiaohttp.Middleware(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		assert.NoError(t, nethttp.NewResponseController(w).Flush())
@@ -250,7 +250,7 @@ func TestHandlersKeepTheirConnection(t *testing.T) {
 	require.NoError(t, conn.Close())
 }
 
-// tagged is a context that cannot be compared, as other middleware may make one.
+// tagged is a context type that is not comparable. Other middleware may create such contexts.
 type tagged struct {
 	context.Context
 	tags map[string]string

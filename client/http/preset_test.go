@@ -24,7 +24,7 @@ var (
 	onlyChecked = client.Config{TM: tm.Config{Checked: true}}
 )
 
-// requireEntries waits for phase two.
+// requireEntries waits until phase two has left the expected number of entries.
 func (l *ledger) requireEntries(t *testing.T, want int64) {
 	t.Helper()
 	require.Eventually(t, func() bool { return l.entries() == want }, time.Minute, time.Millisecond)
@@ -32,8 +32,8 @@ func (l *ledger) requireEntries(t *testing.T, want int64) {
 
 func through(base nethttp.RoundTripper) nethttp.RoundTripper { return &qiaohttp.Transport{Base: base} }
 
-// abandoning returns a function that gives a call up once it has arrived, and falls back on add. The call goes on with
-// then, when the ledger has logged a hazard.
+// abandoning returns a function that abandons a call once it has reached the handler, and calls l.add as a fallback.
+// The handler waits until the ledger has logged a hazard, and then runs the function afterHazard.
 func abandoning(t *testing.T, l *ledger, then carrytest.Func) carrytest.Func {
 	arrived := make(chan struct{})
 	slow := put(ours, listen(t, joined(handle(func(ctx context.Context) error {
@@ -79,7 +79,8 @@ func TestACallThatIsStillRunning(t *testing.T) {
 	})
 }
 
-// The loser of a hedged read may not have returned yet.
+// A cancelled call must not count as running. For example, the slower request of a hedged read may not have returned
+// yet.
 func TestACancelledCallIsNotRunning(t *testing.T) {
 	l := openLedgerWith(t, "TCC", withPreset)
 	sent := make(chan struct{})
@@ -87,7 +88,7 @@ func TestACancelledCallIsNotRunning(t *testing.T) {
 	slow := put(through(roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
 		close(sent)
 		<-committing
-		time.Sleep(50 * time.Millisecond) // if the commit is slower, the test proves less
+		time.Sleep(50 * time.Millisecond) // If the commit takes longer than this, the test proves less.
 		return nil, r.Context().Err()
 	})), "http://stock")
 	hook := tm.Hook{BeforeCommit: func(context.Context, tm.Info) { close(committing) }}
@@ -101,7 +102,7 @@ func TestACancelledCallIsNotRunning(t *testing.T) {
 	assert.Empty(t, l.hazard.Load())
 }
 
-// once runs fn for the first request only, as a service does that keeps its idempotency records in memory.
+// once runs fn only for the first request, like a service that keeps its idempotency records in memory.
 func once(fn carrytest.Func) carrytest.Func {
 	var done atomic.Bool
 	return func(ctx context.Context) error {
@@ -118,7 +119,7 @@ var keyed = roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
 	return ours.RoundTrip(r)
 })
 
-// conflictingOnce fails the first attempt after fn.
+// conflictingOnce returns a function that runs fn. Its first call then fails with a lock conflict.
 func conflictingOnce(fn carrytest.Func) carrytest.Func {
 	conflict := once(func(context.Context) error { return tm.ErrLockConflict })
 	return func(ctx context.Context) error { return errors.Join(fn(ctx), conflict(ctx)) }
@@ -179,7 +180,8 @@ func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
 	l.requireEntries(t, 1)
 }
 
-// The second attempt gets the reply that its own lost request has stored in the database.
+// The second attempt receives a reply that its own lost request has stored in the database. The transaction must still
+// succeed.
 func TestARetryGoesOnAfterASuspectReply(t *testing.T) {
 	l := openLedgerWith(t, "TCC", withPreset)
 	var requests atomic.Int32
@@ -201,7 +203,8 @@ func TestARetryGoesOnAfterASuspectReply(t *testing.T) {
 	l.requireEntries(t, 1)
 }
 
-// Under HTTP/1.0 a reply ends with its connection, so that of a process that is killed looks complete.
+// Under HTTP/1.0, a reply ends when its connection closes. So the partial reply of a killed process would look
+// complete.
 func TestAReplyOverHTTP10WaitsForItsHandler(t *testing.T) {
 	flushed := func(t *testing.T, cfg client.Config, minor int, method, header, value string) bool {
 		reply := httptest.NewRecorder()
@@ -229,7 +232,7 @@ func TestAReplyOverHTTP10WaitsForItsHandler(t *testing.T) {
 	assert.True(t, flushed(t, withPreset, 0, "POST", "X-Accel-Buffering", "no"))
 }
 
-// buffering passes on whatever next has written as a complete reply, as nginx does with HTTP/1.0.
+// buffering imitates nginx with HTTP/1.0: it forwards the output of next as a complete reply, even if next panics.
 func buffering(next nethttp.Handler) nethttp.HandlerFunc {
 	return func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		reply := httptest.NewRecorder()

@@ -31,7 +31,7 @@ func listen(t *testing.T, h nethttp.Handler) string {
 
 func joined(h nethttp.HandlerFunc) nethttp.Handler { return qiaohttp.Middleware(h, carry.Policy{}) }
 
-// handle answers with reply, or with the error of fn.
+// handle returns a handler that runs fn. It responds with the error of fn, or otherwise with reply.
 func handle(fn carrytest.Func, reply string) nethttp.HandlerFunc {
 	return func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		if err := fn(r.Context()); err != nil {
@@ -50,7 +50,7 @@ func open(ctx context.Context, via nethttp.RoundTripper, url string) (*nethttp.R
 	return (&nethttp.Client{Transport: via}).Do(r)
 }
 
-// put returns a call that reads the whole reply.
+// put returns a function that sends a PUT request to url, and reads the whole reply.
 func put(via nethttp.RoundTripper, url string) carrytest.Func {
 	return func(ctx context.Context) error {
 		response, err := open(ctx, via, url)
@@ -70,7 +70,7 @@ func proxyTo(address string, via nethttp.RoundTripper) nethttp.HandlerFunc {
 	return (&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target) }, Transport: via}).ServeHTTP
 }
 
-// forwardTo passes all headers of the request on, and none of the reply.
+// forwardTo returns a proxy that forwards all headers of the request, but no headers of the reply.
 func forwardTo(address string) nethttp.HandlerFunc {
 	return func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		reply := httptest.NewRecorder()
@@ -79,7 +79,7 @@ func forwardTo(address string) nethttp.HandlerFunc {
 	}
 }
 
-// twice loses the first reply to each request.
+// twice returns a RoundTripper that sends each request twice, and discards the first reply.
 func twice(base nethttp.RoundTripper) roundTripper {
 	return func(r *nethttp.Request) (*nethttp.Response, error) {
 		if response, err := base.RoundTrip(r); err == nil {
@@ -214,7 +214,7 @@ func TestRequireReceipt(t *testing.T) {
 	}
 }
 
-// The middleware changes nothing that a handler or its caller can see, over HTTP/1 and HTTP/2.
+// The middleware must change nothing that a handler or its caller can observe, over both HTTP/1 and HTTP/2.
 func TestRepliesStayTheSame(t *testing.T) {
 	type writer = nethttp.ResponseWriter
 	handlers := map[string]func(writer){

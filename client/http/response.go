@@ -29,6 +29,7 @@ func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Respons
 		call.Pending(response.Header)
 		return nil
 	case strings.HasPrefix(response.Header.Get("Content-Type"), "application/grpc"):
+		// A gRPC call's status arrives in the trailers, so its outcome is not known yet.
 		call.Pending(response.Header)
 	default:
 		if err := call.Done(nil, response.Header); err != nil {
@@ -58,6 +59,7 @@ func acceptRedirects(ctx context.Context, name string, response *nethttp.Respons
 	}
 }
 
+// grpcFailure returns an error if the headers or trailers have a gRPC status other than OK.
 func grpcFailure(header nethttp.Header) error {
 	if code := header.Get("Grpc-Status"); code != "" && code != "0" {
 		return fmt.Errorf("gRPC status %s", code)
@@ -65,14 +67,14 @@ func grpcFailure(header nethttp.Header) error {
 	return nil
 }
 
-// body wraps a response body. At the end of the body, it takes the final receipt from the trailers. If a read fails, it
-// withdraws the response's receipt, so that the called service's work does not count as successful.
+// trackedBody wraps a response body. At the end of the body, it takes the final receipt from the trailers. If a read
+// fails, it withdraws the response's receipt, so that the called service's work does not count as successful.
 type body struct {
 	io.ReadCloser
 	request  *nethttp.Request
 	response *nethttp.Response
 	call     *carry.Outgoing
-	ended    atomic.Bool
+	ended    atomic.Bool // set at the end of the body, at the first read error, or by Close
 }
 
 func (b *body) Read(p []byte) (int, error) {

@@ -90,7 +90,7 @@ func TestAnAbandonedHandlerStopsWaitingForRows(t *testing.T) {
 		defer giveUp()
 		attempt := make(chan error, 1)
 		assert.Error(t, put(ours, listen(t, joined(func(_ nethttp.ResponseWriter, r *nethttp.Request) {
-			time.AfterFunc(50*time.Millisecond, giveUp) // if the statement is slower, the test proves less
+			time.AfterFunc(50*time.Millisecond, giveUp) // If the statement takes longer to start waiting, the test proves less.
 			attempt <- remove(r.Context())
 		})))(calling))
 		assert.ErrorIs(t, <-attempt, context.Canceled)

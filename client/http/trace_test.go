@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
-// traced sends the trace along, as otelhttp's transport does.
+// injectTrace adds the trace headers to each request, as otelhttp's transport does.
 func traced(base nethttp.RoundTripper) nethttp.RoundTripper {
 	return roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
 		r = r.Clone(r.Context())
@@ -24,14 +24,14 @@ func traced(base nethttp.RoundTripper) nethttp.RoundTripper {
 	})
 }
 
-// continued continues the trace, as otelhttp's handler does.
+// extractTrace continues the caller's trace, as otelhttp's handler does.
 func continued(next nethttp.Handler) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		next.ServeHTTP(w, r.WithContext(otel.GetTextMapPropagator().Extract(r.Context(), propagation.HeaderCarrier(r.Header))))
 	})
 }
 
-// Whichever wraps the other, OpenTelemetry's parts and ours do not disturb each other.
+// OpenTelemetry's transport and handler must work together with Qiao's, in either order of wrapping.
 func TestOneTrace(t *testing.T) {
 	joined := func(next nethttp.Handler) nethttp.Handler { return qiaohttp.Middleware(next, qiaohttp.Config{}) }
 	for name, wrapped := range map[string]struct {

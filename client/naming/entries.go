@@ -16,7 +16,7 @@ type Entries struct {
 	Of string
 
 	mu      sync.Mutex
-	invalid []string // invalid holds the invalid entries of the previous call, which are not logged again.
+	invalid []string // lastInvalid holds the invalid entries of the previous call, which are not logged again.
 }
 
 // Addresses returns the valid addresses in the entries, sorted and without duplicates.
@@ -32,6 +32,7 @@ func (e *Entries) Addresses(entries []string) (addresses []string) {
 		}
 	}
 	slices.Sort(addresses)
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, entry := range odd {

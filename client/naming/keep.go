@@ -24,8 +24,8 @@ const (
 // list must register the node, call listed, and then maintain the registration. It returns an error when the
 // registration fails or is lost. Keep calls state whenever the result changes, as [Announcer] specifies.
 func Keep(ctx context.Context, state func(error), list func(ctx context.Context, listed func()) error) {
-	// told is the text of the last error passed to state, or "" after nil. The initial value ensures that the first
-	// result is reported.
+	// lastReported is the text of the last error passed to state, or "" after nil. The initial value ensures that the
+	// first result is reported.
 	told := "never"
 	tell := func(err error) {
 		text := ""

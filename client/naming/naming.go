@@ -138,7 +138,7 @@ func ToSeata(address string) (string, error) {
 		return "", err
 	}
 	host, port, err := net.SplitHostPort(address)
-	host, _, _ = strings.Cut(host, "%")
+	host, _, _ = strings.Cut(host, "%") // Drop the zone of an IPv6 address.
 	return host + ":" + port, err
 }
 

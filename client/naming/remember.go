@@ -28,7 +28,7 @@ type Remembered struct {
 	path     string
 
 	mu   sync.Mutex
-	last []string // last is the list that this process last wrote to the file.
+	last []string // lastSaved is the list that this process last wrote to the file.
 }
 
 // Remember returns a Resolver that asks r and caches the result in the file at path, one address per line. The file's

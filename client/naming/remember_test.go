@@ -16,7 +16,7 @@ import (
 
 var errAway = errors.New("registry is away")
 
-// registry is a Resolver, and a Watcher that calls changed once.
+// registry is a fake Resolver. Its Watch method calls changed once.
 type registry struct {
 	addresses []string
 	err       error
@@ -75,7 +75,7 @@ func TestARememberedFileMayBeDamaged(t *testing.T) {
 	}
 }
 
-// A file that cannot be written costs only the memory, and is tried again.
+// If the cache file cannot be written, Resolve still succeeds, and the next call tries to write the file again.
 func TestARememberedFileThatCannotBeWritten(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
 	m := naming.Remember(&registry{addresses: []string{"tc1:8091"}}, filepath.Join(dir, "nodes"))

@@ -46,6 +46,7 @@ func (a *answer) WriteHeader(status int) {
 		a.ResponseWriter.WriteHeader(status)
 		return
 	}
+
 	logger.Errorf("%s: %v", Kind, err)
 	a.replaced = true
 	clear(a.Header()) // Drop the service's headers, such as a cookie for work that was rolled back.

@@ -129,7 +129,7 @@ func (f *factory) PrepareFilterChain(_ *pixiuhttp.HttpContext, chain filter.Filt
 // afterwards.
 type passage struct {
 	*factory
-	answer *answer // nil unless a transaction was begun
+	answer *answer // answer is the writer that ends the transaction. It is nil unless the filter has begun one.
 }
 
 // overDubbo installs the Dubbo propagator at the first request. If it were installed earlier, Pixiu's tracing setup
@@ -151,6 +151,8 @@ func (p *passage) Decode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
 		hc.Request = hc.Request.WithContext(ctx)
 		return filter.Continue
 	}
+
+	// On all other routes, remove the transaction headers, because an outside caller could name any transaction.
 	for name := range hc.Request.Header {
 		if carry.IsKey(name) {
 			delete(hc.Request.Header, name)
@@ -181,6 +183,7 @@ func (p *passage) begin(hc *pixiuhttp.HttpContext, route Route) filter.FilterSta
 	return filter.Continue
 }
 
+// refuse responds to the caller with an error, and stops the filter chain.
 func refuse(hc *pixiuhttp.HttpContext, why *pixiuhttp.ErrorResponse) filter.FilterStatus {
 	hc.SendLocalReply(why.Status, why.ToJSON())
 	return filter.Stop

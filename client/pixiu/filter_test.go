@@ -26,7 +26,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// coordinator notes what it is asked to do.
+// coordinator is a fake that records commits and rollbacks in did. Begin returns the error in begins, and Commit and
+// Rollback return the status in ends.
 type coordinator struct {
 	did    []string
 	begins error
@@ -51,7 +52,8 @@ func (c *coordinator) Status(context.Context, string) (protocol.GlobalStatus, er
 	return protocol.StatusFinished, nil
 }
 
-// pass sends a request through the filter as Pixiu does, to a service that gets the request and leaves an answer in the context.
+// pass sends a request through the filter in the same way as Pixiu. The service callback plays the role of the upstream
+// service, and stores its response in the HttpContext.
 func pass(t *testing.T, c tm.Coordinator, cfg Config, r *http.Request, service func(*pixiuhttp.HttpContext)) *http.Response {
 	t.Helper()
 	made, err := plugin{tm.New(c)}.CreateFilterFactory()
@@ -87,7 +89,7 @@ func body(t *testing.T, r *http.Response) string {
 	return string(text)
 }
 
-// answers leaves an answer as Pixiu's proxies do.
+// answers returns a service that stores a streamed response in the HttpContext, as Pixiu's proxies do.
 func answers(status int, stream io.ReadCloser) func(*pixiuhttp.HttpContext) {
 	return func(hc *pixiuhttp.HttpContext) {
 		hc.AddHeader("Set-Cookie", "a=b")
@@ -98,7 +100,7 @@ func answers(status int, stream io.ReadCloser) func(*pixiuhttp.HttpContext) {
 
 func text(s string) io.ReadCloser { return io.NopCloser(strings.NewReader(s)) }
 
-// broken is an answer that ends too early.
+// broken is a response body that is cut off before its end.
 type broken struct{ io.Reader }
 
 func (broken) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
@@ -141,7 +143,8 @@ func TestTheAnswerDecides(t *testing.T) {
 	}
 }
 
-// Who gives up has not heard that the order was taken, and may order again.
+// If the caller disconnects, the transaction must roll back. The caller has not learned that its order was accepted,
+// and may place it again.
 func TestACallerThatHasGone(t *testing.T) {
 	tc := &coordinator{}
 	ctx, leave := context.WithCancel(t.Context())
@@ -188,7 +191,7 @@ func TestWhatAServiceGets(t *testing.T) {
 	}
 }
 
-// Pixiu leads /ORDERS/7 to the same Dubbo service as /Orders/7.
+// Pixiu routes /ORDERS/7 to the same Dubbo service as /Orders/7, so the filter must ignore letter case too.
 func TestPathsInAnyLetterCase(t *testing.T) {
 	cfg := Config{Routes: []Route{{Prefix: "/Orders", Transaction: Begin}}}
 	for _, path := range []string{"/Orders/7", "/orders/7", "/ORDERS/7"} {
@@ -215,10 +218,11 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// The attachments of a Dubbo call are what the global propagator writes.
+// Pixiu takes the attachments of a Dubbo call from the global propagator, so that propagator must inject the
+// transaction.
 func TestAttachments(t *testing.T) {
 	t.Cleanup(func() { otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator()) })
-	for range 2 { // without another one, and beside one
+	for range 2 { // First without another propagator, and then together with TraceContext.
 		carryOverDubbo()
 		carrier := propagation.MapCarrier{}
 		otel.GetTextMapPropagator().Inject(t.Context(), carrier)

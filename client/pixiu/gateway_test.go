@@ -31,17 +31,17 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// patience ends a test that hangs.
+// patience is the timeout that ends a hanging test.
 const patience = 2 * time.Minute
 
-// stock is a service with a database of its own.
+// stock is a running sample service that has a separate database.
 type stock struct {
 	t       *testing.T
 	process *child.Process
 	plain   *sql.DB
 }
 
-// startStock runs a service of samples/dubbo/gateway, which has ten pieces of everything.
+// startStock runs the service from samples/dubbo/gateway, with an initial stock of ten for each item.
 func startStock(t *testing.T, program, coordinator string, arguments ...string) *stock {
 	t.Helper()
 	dsn := testenv.MariaDB(t)
@@ -69,7 +69,7 @@ func start(t *testing.T, address string, command ...string) *child.Process {
 	dir := t.TempDir()
 	p := &child.Process{Name: filepath.Base(command[0]), Command: command, Dir: dir, Address: address, Log: filepath.Join(dir, "log")}
 	t.Cleanup(func() {
-		_ = p.Kill() // fails only when it has ended
+		_ = p.Kill() // Kill fails only if the process has already exited.
 		if t.Failed() {
 			text, _ := os.ReadFile(p.Log)
 			t.Logf("%s:\n%s", p.Name, text[max(0, len(text)-6000):])
@@ -90,7 +90,7 @@ func (s *stock) left(item string) int {
 	return s.number("SELECT n FROM stock WHERE item = '" + item + "'")
 }
 
-// has waits until there are so many pieces, and nothing more can change that.
+// has waits until the item's stock is n and no undo record is left, so that no rollback can change the stock.
 func (s *stock) has(item string, n int) {
 	s.t.Helper()
 	require.EventuallyWithT(s.t, func(c *assert.CollectT) {
@@ -99,13 +99,13 @@ func (s *stock) has(item string, n int) {
 	}, patience, 10*time.Millisecond)
 }
 
-// works waits until the service has taken a piece in a transaction that is open.
+// works waits until the service has reduced its stock in a global transaction that is still open.
 func (s *stock) works() {
 	s.t.Helper()
 	require.Eventually(s.t, func() bool { return s.number("SELECT COUNT(*) FROM undo_log") == 1 }, patience, 10*time.Millisecond)
 }
 
-// calls is how often the service was asked for an item.
+// calls returns the number of requests that the service has received for an item.
 func (s *stock) calls(item string) int {
 	s.t.Helper()
 	text, err := os.ReadFile(s.process.Log)
@@ -113,7 +113,7 @@ func (s *stock) calls(item string) int {
 	return strings.Count(string(text), "take "+item+"\n")
 }
 
-// build compiles a program of this tree.
+// build compiles a program from this repository, and returns the path of the executable.
 func build(t *testing.T, module, pkg string) (program string) {
 	t.Helper()
 	program = filepath.Join(t.TempDir(), "program")
@@ -122,7 +122,7 @@ func build(t *testing.T, module, pkg string) (program string) {
 	return program
 }
 
-// page has Pixiu's configurations of docs/gateways.md, in their order.
+// page returns the Pixiu configurations from docs/gateways.md, in the order in which they appear.
 func page(t *testing.T) (blocks []string) {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/gateways.md")
@@ -135,7 +135,7 @@ func page(t *testing.T) (blocks []string) {
 	return blocks
 }
 
-// socket replaces an address in Pixiu's configuration.
+// socket replaces the address host:port in a Pixiu configuration with the address in by.
 func socket(t *testing.T, text, host, port, by string) string {
 	t.Helper()
 	newHost, newPort, err := net.SplitHostPort(by)
@@ -156,7 +156,8 @@ func startGateway(t *testing.T, program, coordinator, address, conf, api string)
 	return start(t, address, "env", "COORDINATORS="+coordinator, program, "gateway", "start", "--config", filepath.Join(dir, "conf.yaml"))
 }
 
-// post sends a form or JSON, and returns the status; 0 if the connection broke.
+// post sends a POST request with the content type kind, and returns the response's status and body. If the connection
+// fails, it returns the status 0 and the error's text.
 func post(ctx context.Context, t *testing.T, url, kind, body string) (status int, text string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
@@ -178,7 +179,8 @@ const (
 	json = "application/json"
 )
 
-// chain is a service over HTTP, which calls another one over Triple, through the same gateway.
+// chain holds two services behind one gateway. The first service receives HTTP requests, and calls the second service
+// over Triple, again through the gateway.
 type chain struct {
 	*testing.T
 	coordinator   string
@@ -193,14 +195,15 @@ func (c *chain) order(ctx context.Context, item string) (status int) {
 	return status
 }
 
-// have waits until both services have so many pieces.
+// have waits until the item's stock is n in both services.
 func (c *chain) have(item string, n int) {
 	c.Helper()
 	c.first.has(item, n)
 	c.second.has(item, n)
 }
 
-// whileItWorks kills a process while the second service works, and returns the status that the caller gets.
+// whileItWorks kills a process while the second service is handling a request, and returns the status that the caller
+// gets.
 func (c *chain) whileItWorks(p *child.Process) (status int) {
 	c.Helper()
 	answered := make(chan int, 1)
@@ -210,7 +213,7 @@ func (c *chain) whileItWorks(p *child.Process) (status int) {
 	return <-answered
 }
 
-// Both services work, or neither, whatever dies meanwhile.
+// Either both services keep their changes or neither does, even if a process dies during the request.
 func TestHTTPAndTriple(t *testing.T) {
 	c := &chain{T: t, coordinator: servertest.Start(t)}
 	gateway := build(t, ".", "./gateway")
@@ -233,18 +236,19 @@ func TestHTTPAndTriple(t *testing.T) {
 
 	require.GreaterOrEqual(t, c.whileItWorks(c.second.process), 500)
 	require.Equal(t, 9, c.second.left("slow"))
-	require.NoError(t, c.second.process.Start(t.Context())) // and it rolls back
+	require.NoError(t, c.second.process.Start(t.Context())) // The restarted service rolls its branch back.
 	c.have("slow", 10)
 
 	require.Zero(t, c.whileItWorks(c.gateway))
-	c.have("slow", 10) // when the transaction's time-out has passed, as nobody decides
+	c.have("slow", 10) // The gateway has died without deciding, so the transaction rolls back at its timeout.
 	require.NoError(t, c.gateway.Start(t.Context()))
 	require.Equal(t, 200, c.order(t.Context(), "hat"))
 	c.have("hat", 8)
 	c.joins()
 }
 
-// joins has another caller's transaction, which is joined where the route forwards it, and nowhere else.
+// joins sends requests in a transaction that the caller has begun. It checks that a service joins this transaction only
+// on a route that forwards it.
 func (c *chain) joins() {
 	caller, err := client.Open(c.Context(), client.Config{Addresses: []string{c.coordinator}, ApplicationID: "caller"})
 	require.NoError(c, err)
@@ -260,15 +264,15 @@ func (c *chain) joins() {
 	c.have("hat", 7)
 }
 
-// The programs, in the namespace of a test.
+// These environment variables pass the programs' paths to a test that runs in a separate namespace.
 const (
 	gatewayVariable = "QIAO_TEST_GATEWAY"
 	serviceVariable = "QIAO_TEST_BEHIND_GATEWAY"
 )
 
-// Pixiu's Dubbo client sends the transaction as attachments, and a call once.
+// Pixiu's Dubbo client must send the transaction as attachments, and must not retry a call.
 func TestDubbo(t *testing.T) {
-	if !testenv.InNamespace() { // the client also listens, on every interface
+	if !testenv.InNamespace() { // A namespace is needed because the Dubbo client also listens, on every interface.
 		testenv.RunInNamespace(t, gatewayVariable+"="+build(t, ".", "./gateway"), serviceVariable+"="+build(t, "../../samples/dubbo", "./gateway"))
 		return
 	}

@@ -31,26 +31,26 @@ import (
 const (
 	nameServer = testenv.RocketMQNameServer
 	topic      = "news"
-	// patience ends a test that hangs. The clients tell the broker that they live every 30 seconds.
+	// waitTimeout ends a hanging test. It is long because clients send a heartbeat to the broker only every 30 seconds.
 	patience = 3 * time.Minute
 )
 
-// service is a process of a service, as far as coordinator and broker can tell.
+// service simulates one process of a service, with separate connections to the coordinator and the broker.
 type service struct {
 	*qiao.Client
 	*rocketmq.Producer
-	// asked are the answers to the broker's questions.
+	// asked receives the log lines about the broker's check-backs.
 	asked answers
 }
 
-// answers are lines of a log.
+// checkBackLog is a log writer that sends the lines about check-backs to a channel.
 type answers chan string
 
 func (a answers) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("asks about")) {
 		select {
 		case a <- string(line):
-		default: // nobody waits for so many
+		default: // Drop the line if the channel is full. No test waits for that many lines.
 		}
 	}
 	return len(line), nil
@@ -64,13 +64,13 @@ func newService(t *testing.T, coordinator string) *service {
 	require.NoError(t, err)
 	s.Producer, err = rocketmq.NewProducer(t.Context(), s.Client, rocketmq.Config{
 		NameServers: []string{"localhost:9876"}, Group: "orders",
-		Options: []producer.Option{producer.WithSendMsgTimeout(patience)}, // else a slow broker gets a message twice
+		Options: []producer.Option{producer.WithSendMsgTimeout(patience)}, // Otherwise a slow broker gets a message twice.
 		Logger:  slog.New(slog.NewTextHandler(s.asked, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { s.end(t) })
-	// With its first message the broker gets to know the group, and the topic. The name server
-	// knows the broker soon after that is ready.
+	// The first message introduces the producer group and the topic to the broker. Sending is retried, because the name
+	// server learns about the broker only shortly after the broker is ready.
 	greet := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -83,10 +83,11 @@ func newService(t *testing.T, coordinator string) *service {
 	return s
 }
 
-// greeting is sent until the broker answers, which may have taken it before. Consumers leave it out.
+// greeting is the body of a message that is sent repeatedly until the broker responds. The broker may have stored
+// earlier attempts too, so consumers ignore these messages.
 const greeting = "greeting"
 
-// end is the death of the process.
+// end closes the service's connections, which simulates the death of its process.
 func (s *service) end(t *testing.T) {
 	if s.Client == nil {
 		return
@@ -114,7 +115,7 @@ func (s *service) awaitAnswer(t *testing.T, x, answer string) {
 
 func message(text string) *primitive.Message { return primitive.NewMessage(topic, []byte(text)) }
 
-// consume returns what a consumer of the topic gets, without repetitions.
+// consume starts a consumer of the topic, and returns a channel with its messages. Duplicates are omitted.
 func consume(t *testing.T) <-chan *primitive.MessageExt {
 	t.Helper()
 	got := make(chan *primitive.MessageExt, 100)
@@ -146,8 +147,8 @@ func next(t *testing.T, got <-chan *primitive.MessageExt) *primitive.MessageExt 
 	}
 }
 
-// On a real name server and broker, consumers see a message when its transaction has
-// committed, whoever dies and whatever the broker asks meanwhile, and never after a rollback.
+// This test uses a real name server and broker. Consumers must see a message after its transaction has committed, even
+// if a process dies or the broker sends check-backs in the meantime. They must never see it after a rollback.
 func TestMessagesOnARealBroker(t *testing.T) {
 	if !testenv.InNamespace() {
 		testenv.RunInNamespace(t, testenv.RocketMQEnvironment(t), testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
@@ -169,7 +170,7 @@ func TestMessagesOnARealBroker(t *testing.T) {
 		return errors.Join(err, errStop)
 	}), errStop)
 
-	// The sender dies before the decision, which another process of the service carries out.
+	// The sender dies before the decision. Another process of the same service must carry the decision out.
 	var open string
 	otel.SetTextMapPropagator(propagation.TraceContext{})
 	span := trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}})
@@ -197,8 +198,8 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	assert.Empty(t, xid.FromContext(after), "its transaction has ended")
 	assert.Equal(t, span.TraceID(), trace.SpanContextFromContext(after).TraceID())
 
-	// The broker asks while the coordinator is away, while the transaction is open, and once more
-	// after the decision, about the copy that it made when it asked first.
+	// The broker sends check-backs while the coordinator is down, and while the transaction is open. After the decision
+	// it sends another check-back, about the copy of the message that it made at the first one.
 	tx, err := living.TM().Begin(t.Context(), tm.Options{Name: "long", Timeout: patience})
 	require.NoError(t, err)
 	ctx, cancel := tx.Bind(t.Context())
@@ -215,7 +216,7 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	checkLostMessages(t, living, got)
 }
 
-// checkLostMessages commits at offsets where the broker has another message, or nothing.
+// checkLostMessages checks that a commit fails if the broker's log has another message, or no message, at the offset.
 func checkLostMessages(t *testing.T, living *service, got <-chan *primitive.MessageExt) {
 	last, err := living.Send(t.Context(), message("last"))
 	require.NoError(t, err)

@@ -19,7 +19,7 @@ import (
 // invisible to consumers until it is committed.)
 //
 // RocketMQ's Go client cannot be used for this. It sends a decision only as part of sending the message, and does not
-// wait for a response. Without the response, nobody would know that a decision has to be sent again.
+// wait for a response. Without the response, the producer could not know that a decision has to be sent again.
 type brokers struct{ *remoting.Client }
 
 // callWait is the timeout of a request, unless its context ends sooner.

@@ -23,14 +23,14 @@ import (
 
 type command = remoting.Command
 
-// Codes of a broker's refusals.
+// These are response codes with which a broker refuses a request.
 const (
 	codeSystemError  = 1
 	codeReplica      = 11
 	codeNoPermission = 16
 )
 
-// server answers RocketMQ's requests as told, on a port of its own.
+// startFakeServer starts a RocketMQ server on a free port. The answer callback supplies the response to each request.
 func server(t *testing.T, answer func(command) (code int, body string)) (address string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -77,7 +77,7 @@ func serve(conn net.Conn, answer func(command) (int, string)) {
 	}
 }
 
-// stored is a half message on the broker at an address, 77 bytes into its log.
+// halfMessageAt describes a half message that is at offset 77 in the log of the broker at address.
 func stored(t *testing.T, address string) half {
 	t.Helper()
 	_, text, err := net.SplitHostPort(address)
@@ -90,7 +90,7 @@ func stored(t *testing.T, address string) half {
 	}}
 }
 
-// A decision counts as taken only when the broker that has the message has said so.
+// A decision counts as delivered only when the broker that has the message has acknowledged it.
 func TestTheBrokerAcknowledgesADecision(t *testing.T) {
 	code := codeSuccess
 	var asked []map[string]string
@@ -122,7 +122,7 @@ func TestTheBrokerAcknowledgesADecision(t *testing.T) {
 	require.ErrorContains(t, end(), "answers 1: as told")
 }
 
-// When the broker that took the message has gone, or is a replica now, its successor gets the decision.
+// If the broker that stored the message is gone or has become a replica, the new master must get the decision.
 func TestTheSuccessorOfABrokerGetsTheDecision(t *testing.T) {
 	taken := 0
 	successor := server(t, func(c command) (int, string) {
@@ -148,7 +148,8 @@ func TestTheSuccessorOfABrokerGetsTheDecision(t *testing.T) {
 	require.ErrorContains(t, b.endTransaction(t.Context(), h, "orders", primitive.TransactionRollbackType), "no name server knows")
 }
 
-// A message whose transaction has failed can be sent again at once: it is no half message then, which nobody would end.
+// After its transaction has failed, a message can be sent again with SendNow. It must then no longer be marked as a
+// half message, because it would never be committed or rolled back.
 func TestAMessageIsSentAgainOutside(t *testing.T) {
 	m := primitive.NewMessage("news", nil)
 	var got *primitive.MessageExt
@@ -162,7 +163,7 @@ func TestAMessageIsSentAgainOutside(t *testing.T) {
 	assert.Empty(t, got.GetProperty(xid.Key))
 }
 
-// namespaced changes the topic of a message as RocketMQ's producer does that has a namespace.
+// namespacedSender changes a message's topic in the same way as a RocketMQ producer that has a namespace.
 type namespaced struct {
 	courier
 	topics []string
@@ -184,7 +185,7 @@ func TestAMessageIsSentAgainToTheSameTopic(t *testing.T) {
 	assert.Equal(t, []string{"shop%news", "shop%news"}, sender.topics)
 }
 
-// A consumer refuses what is no transaction.
+// Context must not keep the transaction of the consumer's own context, and must reject a malformed XID.
 func TestContextOfAMessage(t *testing.T) {
 	m := &primitive.MessageExt{}
 	ctx, err := Context(xid.NewContext(t.Context(), "tc:8091:1"), m, carry.Policy{})

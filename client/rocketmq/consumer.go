@@ -28,7 +28,7 @@ func Context(ctx context.Context, m *primitive.MessageExt, policy carry.Policy) 
 	if !trace.SpanContextFromContext(ctx).IsValid() {
 		ctx = otel.GetTextMapPropagator().Extract(ctx, propagation.MapCarrier(m.GetProperties()))
 	}
-	if m.GetProperty(branchKey) != "" {
+	if m.GetProperty(branchKey) != "" { // Only Send sets this property, so the message's transaction is already decided.
 		return ctx, nil
 	}
 	var received carry.Received

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A message that consumers see if, and only if, the transaction commits.
+// This example sends a message that consumers see if, and only if, the transaction commits.
 func Example() {
 	ctx := context.Background()
 	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "order-service", Preset: 2})
@@ -27,7 +27,7 @@ func Example() {
 	}
 	defer producer.Close()
 	err = c.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
-		// Changes of databases and calls of services belong to the same transaction.
+		// Database changes and service calls that use ctx belong to the same transaction.
 		_, err := producer.Send(ctx, primitive.NewMessage("orders", []byte(`{"item":"hat"}`)))
 		return err
 	})
@@ -36,7 +36,7 @@ func Example() {
 
 // A consumer joins the transaction of a message that was sent with SendNow.
 func ExampleContext() {
-	handle := func(ctx context.Context, m *primitive.MessageExt) error { return nil } // the application's
+	handle := func(ctx context.Context, m *primitive.MessageExt) error { return nil } // Put your own handler here.
 	c, err := consumer.NewPushConsumer(consumer.WithNameServer([]string{"10.0.0.7:9876"}), consumer.WithGroupName("stock"))
 	if err != nil {
 		log.Fatal(err)

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// CommitSent is phase two, for the test on a real broker.
+// CommitSent runs the phase-two commit of a sent message. It is exported for the test on a real broker.
 func (p *Producer) CommitSent(ctx context.Context, sent *primitive.SendResult) error {
 	return p.end(ctx, half{
 		Message: &kept{Topic: sent.MessageQueue.Topic},
@@ -27,7 +27,7 @@ func (p *Producer) CommitSent(ctx context.Context, sent *primitive.SendResult) e
 	}, primitive.TransactionCommitType)
 }
 
-// logging returns a producer without RocketMQ's client, and its log.
+// newLoggingProducer returns a Producer that has no RocketMQ client, together with the buffer that receives its log.
 func logging(t *testing.T, nameServers ...string) (*Producer, *strings.Builder) {
 	log := new(strings.Builder)
 	cfg := Config{NameServers: nameServers, Logger: slog.New(slog.NewTextHandler(log, nil))}
@@ -88,7 +88,7 @@ func TestALostMessage(t *testing.T) {
 	}
 }
 
-// The successor is found through an old name server, however its address is written.
+// The new master must be found through an old version of the name server, for each form of the name server's address.
 func TestFormsOfNameServers(t *testing.T) {
 	var asked atomic.Bool
 	successor := server(t, func(command) (int, string) { asked.Store(true); return codeSuccess, "" })
@@ -103,7 +103,7 @@ func TestFormsOfNameServers(t *testing.T) {
 	}
 }
 
-// stuck is a client whose shutdown ends with its context.
+// stuckSender is a RocketMQ client whose Shutdown blocks until ctx ends.
 type stuck struct {
 	courier
 	ctx context.Context

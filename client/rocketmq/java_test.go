@@ -16,13 +16,14 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// neighbours is set by make neighbours.
+// neighbours enables the tests with Java Seata's producer. The command "make neighbours" sets it.
 var neighbours = flag.Bool("neighbours", false, "also test beside Java Seata's producer")
 
-// senderVariable is the class path of the service in Java.
+// senderVariable is the environment variable that holds the class path of the Java service.
 const senderVariable = "QIAO_TEST_ROCKETMQ_JAVA"
 
-// senderClasspath is to be asked for where there is a network.
+// senderClasspath compiles the Java service and returns its class path. It needs the network, so call it before
+// entering the test's namespace.
 func senderClasspath(t *testing.T) string {
 	t.Helper()
 	pom, err := os.ReadFile("testdata/java/pom.xml")
@@ -36,8 +37,8 @@ func senderClasspath(t *testing.T) string {
 	return jar + ":" + libraries
 }
 
-// Go carries out the decision about a message that a Java process of the same service has sent
-// before it died.
+// A Java process sends a message and then dies. A Go process of the same service must carry out the decision for that
+// message.
 func TestBesideJavaSeata(t *testing.T) {
 	if !testenv.InNamespace() {
 		if !*neighbours {
@@ -53,7 +54,7 @@ func TestBesideJavaSeata(t *testing.T) {
 	newService(t, coordinator)
 	got := consume(t)
 	assert.Equal(t, "outside", string(next(t, got).Body))
-	// Whoever decides has neither messages nor a producer.
+	// The client that decides the transactions sends no messages, and has no producer.
 	boss, err := qiao.Open(t.Context(), qiao.Config{Addresses: []string{coordinator}, ApplicationID: "boss"})
 	require.NoError(t, err)
 	t.Cleanup(func() {

@@ -119,6 +119,7 @@ func (p *Producer) start() error {
 		shared = append(shared, producer.WithTls(true))
 	}
 	shared = append(shared, p.cfg.Options...)
+
 	asked, err := producer.NewTransactionProducer(p, append(shared, producer.WithGroupName(p.cfg.Group))...)
 	if err != nil {
 		return err
@@ -192,8 +193,8 @@ func (p *Producer) SendNow(ctx context.Context, m *primitive.Message) (*primitiv
 	return p.store(ctx, m)
 }
 
-// store sends a message to the broker. If OpenTelemetry's global propagator is set, store adds the trace of ctx to the
-// message's properties, where Context finds it.
+// sendToBroker sends a message to the broker. If OpenTelemetry's global propagator is set, it adds the trace of ctx to
+// the message's properties, where Context finds it.
 func (p *Producer) store(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
 	trace := propagation.MapCarrier{}
 	otel.GetTextMapPropagator().Inject(ctx, trace)
@@ -315,6 +316,7 @@ func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.Loca
 		p.cfg.Logger.Warn("a broker asks about a message, and the coordinator does not answer; it will ask again", "xid", x, "topic", m.Topic, "error", err)
 		return primitive.UnkonwnState
 	}
+
 	answer := primitive.UnkonwnState
 	text := "unknown"
 	switch status {

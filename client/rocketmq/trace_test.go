@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
-// courier brings each message to its consumer at once.
+// fakeSender replaces RocketMQ's producer. It passes each message directly to a consumer function.
 type courier func(*primitive.MessageExt) error
 
 func (c courier) SendSync(_ context.Context, messages ...*primitive.Message) (*primitive.SendResult, error) {

@@ -42,7 +42,7 @@ func (g *Guard) Follow(d Documents) *centre.Follower {
 		Memory: centre.MemoryFile("sentinel", places.String()),
 		Logger: slog.Default(),
 	}
-	had := map[string]string{}
+	had := map[string]string{} // appliedTexts holds the documents whose rules are in force, by kind.
 	f.Take = func(texts map[string]string) error {
 		var all Rules
 		for _, p := range places {
@@ -72,7 +72,7 @@ func (g *Guard) Follow(d Documents) *centre.Follower {
 
 // place pairs a rule document with the parser for its format.
 type place struct {
-	// kind identifies the document in the map that places.Read returns.
+	// kind identifies the document in the map that ruleDocuments.Read returns.
 	kind     string
 	document centre.Document
 	parse    func(text string) (Rules, error)

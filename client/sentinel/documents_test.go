@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/client/sentinel"
 )
 
-// document is one of a configuration centre in memory.
+// document is an in-memory fake of a document in a configuration centre.
 type document struct {
 	changes chan struct{}
 
@@ -55,7 +55,7 @@ func (d *document) set(text string, err error) {
 	d.changes <- struct{}{}
 }
 
-// lines are those of a log.
+// logLines is a log writer that sends each line to a channel.
 type lines chan string
 
 func (l lines) Write(line []byte) (int, error) {
@@ -63,7 +63,7 @@ func (l lines) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// await returns when the log has a line with the text.
+// await waits until a line that contains text is logged.
 func (l lines) await(t *testing.T, text string) {
 	t.Helper()
 	deadline := time.After(time.Minute)
@@ -79,7 +79,7 @@ func (l lines) await(t *testing.T, text string) {
 	}
 }
 
-// closed refuses all transactions of the tests.
+// refuseAllRules is a document with a flow rule that refuses all transactions of the tests.
 const closed = `[{"id": "closed", "resource": "order", "threshold": 0}]`
 
 func TestADocumentThatMakesNoSenseChangesNothing(t *testing.T) {
@@ -95,7 +95,7 @@ func TestADocumentThatMakesNoSenseChangesNothing(t *testing.T) {
 		err  error
 		want string
 	}{
-		{`[{"resource": "order", "count": 5, "grade": 1}]`, nil, `order-flow-rules: json: unknown field "count"`}, // of Sentinel for Java
+		{`[{"resource": "order", "count": 5, "grade": 1}]`, nil, `order-flow-rules: json: unknown field "count"`}, // A rule in the format of Sentinel for Java.
 		{`[] []`, nil, "more after the array"},
 		{`[{"resource": "order", "threshold": -1}]`, nil, "negative Threshold"},
 		{strings.Repeat(" ", 1<<20+1), nil, "want at most 1048576"},
@@ -137,7 +137,7 @@ func TestRulesFollowTheirDocuments(t *testing.T) {
 	running.Wait()
 
 	require.NoError(t, w.guard.Load(sentinel.Rules{}))
-	follow() // without the centre
+	follow() // The centre is still unreachable, so the follower must start with its cached rules.
 	log.await(t, "starting with the settings that the configuration centre had last")
 	w.refused(t, sentinel.ErrFlow, `"closed"`)
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Rules from the program.
+// This example loads rules that are defined in the program.
 func ExampleGuard_Load() {
 	ctx := context.Background()
 	guard := &sentinel.Guard{}
@@ -44,7 +44,7 @@ func ExampleGuard_Load() {
 	}
 }
 
-// Rules from Nacos, which may change while the program runs.
+// This example reads the rules from Nacos, where they may change while the program runs.
 func ExampleGuard_Follow() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -64,7 +64,7 @@ func ExampleGuard_Follow() {
 	go follower.Run(ctx)
 }
 
-// The fragments that the page shows stand above.
+// The code fragments in the section "Flow control" of docs/tracing.md must match the examples in this file.
 func TestThePageShowsTheExamples(t *testing.T) {
 	withoutIndent := func(text string) string {
 		lines := strings.Split(text, "\n")

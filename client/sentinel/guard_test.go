@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// coordinator commits and rolls back whatever it is asked to, and counts what begins.
+// coordinator is a fake whose commits and rollbacks always succeed. It counts the transactions that begin.
 type coordinator struct{ begun int }
 
 func (c *coordinator) Begin(context.Context, string, time.Duration) (string, error) {
@@ -40,7 +40,7 @@ func (c *coordinator) Status(context.Context, string) (protocol.GlobalStatus, er
 	return protocol.StatusFinished, nil
 }
 
-// clock is Sentinel's, which stands still until the test moves it.
+// clock is a fake clock for Sentinel, which stands still until the test advances it.
 type clock struct{ now time.Time }
 
 func (c *clock) Now() time.Time            { return c.now }
@@ -48,7 +48,8 @@ func (c *clock) Sleep(d time.Duration)     { c.now = c.now.Add(d) }
 func (c *clock) CurrentTimeMillis() uint64 { return uint64(c.now.UnixMilli()) }
 func (c *clock) CurrentTimeNano() uint64   { return uint64(c.now.UnixNano()) }
 
-// setClock begins an hour after all that Sentinel has counted.
+// setClock installs a fake clock that is an hour ahead of Sentinel's current clock, so that the statistics of earlier
+// tests have expired.
 func setClock() *clock {
 	c := &clock{now: util.Now().Truncate(time.Minute).Add(time.Hour)}
 	util.SetClock(c)
@@ -81,7 +82,7 @@ func newWorld(t *testing.T, rules sentinel.Rules) world {
 	return w
 }
 
-// refused says that a transaction was refused by the rule, and that the coordinator heard nothing of it.
+// refused runs a transaction, and checks that the given rule refuses it before it reaches the coordinator.
 func (w world) refused(t *testing.T, kind error, rule string) {
 	t.Helper()
 	before := w.begun

@@ -108,6 +108,7 @@ func OpenSergo(text string) (Rules, error) {
 			strategies[key] = s
 		}
 	}
+
 	var all Rules
 	for _, o := range bindings {
 		rules, err := bind(o, strategies)
@@ -164,6 +165,7 @@ func bind(o openSergoObject, strategies map[openSergoKey]strategy) (all Rules, e
 	if n := len(spec.Targets) * len(spec.Strategies); n > maxRules {
 		return all, fmt.Errorf("%d rules are too many: want at most %d", n, maxRules)
 	}
+
 	for _, reference := range spec.Strategies {
 		var found []strategy
 		for key, s := range strategies {

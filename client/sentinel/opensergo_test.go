@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/client/sentinel"
 )
 
-// openSergo returns a text with every kind that is read, in which a part is replaced.
+// openSergo returns a YAML text that has an object of every supported kind. In that text, it replaces part with by.
 func openSergo(part, by string) string {
 	text := `---
 kind: RateLimitStrategy

@@ -54,11 +54,13 @@ func (g *Guard) Load(r Rules) error {
 // resources is the set of resource names that have rules of one kind.
 type resources map[string]bool
 
-// load passes the rules of one kind to Sentinel. It groups them by resource, because replace sets all rules of a
-// resource in one call.
+// loadByResource passes the rules of one kind to Sentinel. It groups them by resource, because replace sets all rules
+// of a resource in one call.
 //
-// had is the set of resources from the previous call. load removes the rules of any of these resources that no longer
-// appears in rules, and then updates had.
+// previous is the set of resources from the previous call. loadByResource removes the rules of any of these resources
+// that no longer appears in rules, and then updates previous.
+//
+// R is one of Sentinel's rule types, and P is *R. P is needed because the rule's methods have pointer receivers.
 func load[R any, P interface {
 	*R
 	base.SentinelRule

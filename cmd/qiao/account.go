@@ -108,6 +108,8 @@ func (a *apiFlags) login(ctx context.Context, t *prompter, name string) (*operat
 	if err != nil {
 		return nil, "", err
 	}
+
+	// Copy the API client and its HTTP client, so that the session does not affect a.Client.
 	c := *a.Client
 	c.Token = ""
 	if c.HTTP == nil {
@@ -116,6 +118,7 @@ func (a *apiFlags) login(ctx context.Context, t *prompter, name string) (*operat
 	withCookies := *c.HTTP
 	withCookies.Jar, _ = cookiejar.New(nil) // New never fails
 	c.HTTP = &withCookies
+
 	_, err = c.Login(ctx, operator.Login{Name: name, Password: password})
 	return &c, password, err
 }
@@ -149,6 +152,7 @@ instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
 		if err != nil {
 			return err
 		}
+
 		var path string
 		for _, server := range splitServers(a.server) {
 			path, err = keepToken(server, made.Secret)
@@ -374,7 +378,8 @@ func newTokenListCommand() *cobra.Command {
 		return a.print(out, page, func(out io.Writer) {
 			fmt.Fprintln(out, "ID\tNAME\tROLE\tEXPIRES\tABOUT")
 			for _, t := range page.Items {
-				fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", display.Escape(t.ID), display.Escape(t.Name), t.Role, t.Ends.Local().Format(time.DateOnly), display.Escape(t.About))
+				fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n",
+					display.Escape(t.ID), display.Escape(t.Name), t.Role, t.Ends.Local().Format(time.DateOnly), display.Escape(t.About))
 			}
 		})
 	})

@@ -14,15 +14,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// person runs commands as one user of a machine does.
+// testUser runs commands as one user of a machine, with a separate home directory and environment.
 type person struct {
 	t    *testing.T
 	home string
-	// token is in the user's environment, if not empty.
+	// token is the value of QIAO_TOKEN in the user's environment. It may be empty.
 	token string
 }
 
-// does runs a command that reads the lines, and returns what it prints.
+// run executes a command with stdin as its standard input. It returns the output, followed by the error's text if the
+// command fails.
 func (p *person) does(lines string, args ...string) (out string, succeeds bool) {
 	p.t.Helper()
 	p.t.Setenv("HOME", p.home)
@@ -48,7 +49,8 @@ func (p *person) succeeds(lines string, args ...string) string {
 	return out
 }
 
-// examines runs the doctor, and again if it may have failed because another node took more than its two seconds to answer.
+// runDoctor runs "qiao doctor", which must succeed. It retries after a slow failure, because the cause may be another
+// node that missed the doctor's timeout of two seconds.
 func (p *person) examines(server string) string {
 	p.t.Helper()
 	for first := time.Now(); ; {
@@ -68,7 +70,7 @@ func (p *person) fails(says, lines string, args ...string) {
 	require.Contains(p.t, out, says)
 }
 
-// All nodes of a cluster know the same people, whichever of them was told.
+// All nodes of a cluster share the same accounts, no matter which node received a change.
 func TestAccountsOfACluster(t *testing.T) {
 	testenv.Integration(t)
 	c := startCluster(t)
@@ -76,7 +78,7 @@ func TestAccountsOfACluster(t *testing.T) {
 	follower := c.all[others[0]].address
 	other := c.all[others[1]].address
 	leader := c.all[leads].address
-	for _, data := range c.data { // a node leaves its token when it is ready
+	for _, data := range c.data { // a node writes its first-account token when it is ready
 		require.Eventually(t, func() bool { _, err := os.Stat(filepath.Join(data, "first-account-token")); return err == nil }, serverPatience, 10*time.Millisecond)
 	}
 	ann := &person{t: t, home: t.TempDir()}
@@ -117,7 +119,7 @@ func TestAccountsOfACluster(t *testing.T) {
 	ann.fails("nobody has logged in", "", "logout", "--server", leader)
 	ann.fails("log in", "", "tx", "list", "--server", other)
 
-	// Ann has forgotten her password, and nobody else can set one.
+	// Ann has forgotten her password, and there is no other administrator who could reset it.
 	c.all[others[0]].signal(syscall.SIGTERM)
 	require.Equal(t, 0, c.all[others[0]].exitCode())
 	c.more = []string{"--accounts-recover"}

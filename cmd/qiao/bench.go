@@ -22,7 +22,7 @@ type benchFlags struct {
 	bare    bool
 	dir     string
 	tls     certs.Files
-	token   string // path of the token file
+	token   string
 }
 
 func newBenchCommand() *cobra.Command {
@@ -116,6 +116,7 @@ func (f *benchFlags) run(cmd *cobra.Command) error {
 			return usageError{fmt.Errorf("--token-file: %w", err)}
 		}
 	}
+
 	if f.options.Participant != "" {
 		return f.compareHTTP(cmd, progress)
 	}
@@ -126,6 +127,8 @@ func (f *benchFlags) run(cmd *cobra.Command) error {
 	if report == nil {
 		return err
 	}
+
+	// A failed run can still have a report. Print the report, and return the error too.
 	if missing := report.ServerFiguresMissing(); missing != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "the server's metrics are not available: %v\n", missing)
 	}

@@ -129,6 +129,7 @@ func newBenchAppCommand() *cobra.Command {
   qiao bench app --workload uncontended --mode at --duration 20s --cpu-profile at.pprof`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			// All three steps run, and cmp.Or returns the first error.
 			if err := cmp.Or(f.selectRuns(cmd), f.selectDatabase(), f.configureClient(cmd)); err != nil {
 				return usageError{err}
 			}
@@ -178,6 +179,7 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 	case f.delay < 0, f.delay > time.Second:
 		return errors.New("--delay must be between 0 and 1s")
 	}
+
 	o.Workloads, err = appbench.Select(appbench.Workloads(), f.workloads)
 	if err != nil {
 		return fmt.Errorf("--workload %w", err)
@@ -257,7 +259,8 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 		return fmt.Errorf("--dir: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	f.options.Server.DSN = cmp.Or(f.options.Server.DSN, dir)
+	f.options.Server.DSN = cmp.Or(f.options.Server.DSN, dir) // for SQLite, the DSN is the directory for its files
+
 	if len(f.client.Addresses) == 0 {
 		coordinator, startErr := startBenchCoordinator(cmd.Context(), dir)
 		if startErr != nil {
@@ -266,6 +269,7 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 		defer func() { err = errors.Join(err, coordinator.Stop()) }()
 		f.client.Addresses = []string{coordinator.Address}
 	}
+
 	if f.delay > 0 {
 		f.options.Network = appbench.NewNetwork(f.delay)
 		defer f.options.Network.Close()
@@ -276,6 +280,7 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 			}
 		}
 	}
+
 	if f.profile != "" {
 		file, err := os.Create(f.profile)
 		if err != nil {
@@ -287,6 +292,7 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 		}
 		defer pprof.StopCPUProfile()
 	}
+
 	report, err := appbench.Run(cmd.Context(), f.options)
 	if len(report.Results) == 0 {
 		why := cmp.Or(strings.Join(report.Skipped, "; "), "no --mode applies to this --workload")

@@ -34,6 +34,7 @@ func (f *benchFlags) runBare(ctx context.Context, o load.Options, progress func(
 	if o.Mode == load.Empty {
 		branches = 0
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -51,7 +52,9 @@ func (f *benchFlags) runBare(ctx context.Context, o load.Options, progress func(
 	if err := child.Start(); err != nil {
 		return nil, err
 	}
+	// Closing the child's standard input makes it shut down (see newChildCommand).
 	defer func() { err = errors.Join(err, stdin.Close(), child.Wait()) }()
+
 	var at responderAddresses
 	if err := json.NewDecoder(stdout).Decode(&at); err != nil {
 		return nil, fmt.Errorf("the responder did not start: %w", err)
@@ -87,6 +90,7 @@ func respond(cmd *cobra.Command, branches int, dir string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -106,6 +110,7 @@ func respond(cmd *cobra.Command, branches int, dir string) (err error) {
 	return responder.Serve(cmd.Context(), listener)
 }
 
+// responderMetrics serves the process metrics of a responder, and the number of records that it has written.
 func responderMetrics(r *load.Responder) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(

@@ -18,6 +18,7 @@ func (f *benchFlags) compareHTTP(cmd *cobra.Command, progress func(load.Progress
 		return usageError{errors.New("--http measures TCC on a server: leave out --mode and --bare")}
 	}
 	o.Mode = load.TCC
+
 	// HTTP runs first, because it fails if the server's settings do not allow it.
 	overHTTP, err := load.Run(cmd.Context(), o, progress)
 	if errors.Is(err, load.ErrOptions) {
@@ -30,6 +31,7 @@ func (f *benchFlags) compareHTTP(cmd *cobra.Command, progress func(load.Progress
 	if err != nil {
 		return err
 	}
+
 	out := cmd.OutOrStdout()
 	ratio := 0.0
 	if overSeata.TxPerS > 0 {

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The names are a contract with whoever reads the last line.
+// The JSON field names are a contract with the scripts that parse the last line.
 func TestBareBenchEndsWithOneLineOfFigures(t *testing.T) {
 	t.Parallel()
 	root := newRootCommand()
@@ -36,7 +36,7 @@ func TestBareBenchEndsWithOneLineOfFigures(t *testing.T) {
 func TestAppBenchRunsOnItsOwnCoordinatorAndFiles(t *testing.T) {
 	dir := t.TempDir()
 	profile := filepath.Join(t.TempDir(), "cpu.pprof")
-	t.Setenv("QIAO_CONFIG", filepath.Join(dir, "production.yaml")) // a coordinator that read it would not start
+	t.Setenv("QIAO_CONFIG", filepath.Join(dir, "production.yaml")) // the coordinator must ignore this missing file, or it would not start
 	root := newRootCommand()
 	var out bytes.Buffer
 	root.SetOut(&out)

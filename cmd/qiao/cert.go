@@ -18,6 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
+// certFlags holds the flags of "qiao cert".
 type certFlags struct {
 	dir                     string
 	hosts                   []string
@@ -92,6 +93,7 @@ func (f *certFlags) run(names []string, out io.Writer) error {
 	case !f.client && !f.browser:
 		f.hosts = withLocal(f.hosts)
 	}
+
 	authority, err := certs.OpenAuthority(f.dir)
 	if err != nil {
 		return fmt.Errorf("--dir: %w", err)
@@ -111,6 +113,7 @@ func (f *certFlags) run(names []string, out io.Writer) error {
 			}
 		}
 	}
+
 	if f.asJSON {
 		return json.NewEncoder(out).Encode(r)
 	}

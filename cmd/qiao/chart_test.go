@@ -22,17 +22,17 @@ import (
 
 const charts = "../../charts/"
 
-// installation is what matters to a server of an example of the Helm chart.
+// installation holds the parts of a rendered Helm chart example that affect a server.
 type installation struct {
 	config   string
 	replicas int
 	args     []string
-	env      map[string]string // of the first pod
+	env      map[string]string // the environment of the first pod
 	security map[string]any    // the pods' security context
 	services map[string]any    // the pod that each Service with a cluster IP selects by name
 }
 
-// rendered reads an example as make chart has written it.
+// readRenderedChart parses a chart example that "make chart" has rendered.
 func rendered(t *testing.T, example string) (i installation) {
 	file, err := os.Open(charts + "rendered/" + example + ".yaml")
 	require.NoError(t, err)
@@ -85,7 +85,8 @@ func rendered(t *testing.T, example string) (i installation) {
 	}
 }
 
-// The examples of the Helm chart are rendered by make chart, because Helm takes minutes to compile.
+// The Helm chart's examples are rendered in advance by "make chart", because Helm takes minutes to compile. This test
+// checks that the chart has not changed since then.
 func TestRenderedChartIsOfTheChart(t *testing.T) {
 	var lines []string
 	require.NoError(t, filepath.WalkDir(charts+"qiao", func(path string, entry fs.DirEntry, err error) error {
@@ -102,8 +103,8 @@ func TestRenderedChartIsOfTheChart(t *testing.T) {
 	require.Equal(t, string(want), strings.Join(lines, ""), "the chart differs from what was rendered: make chart")
 }
 
-// Servers start with the configuration, the arguments and the environment that the chart gives them;
-// only addresses and directories are those of the test.
+// Servers must start with the configuration, arguments and environment that the chart gives them. The test replaces
+// only the addresses and directories.
 func TestServersStartAsTheChartHasThem(t *testing.T) {
 	for example, more := range map[string]func(*testing.T) []string{
 		"single":   func(*testing.T) []string { return nil },
@@ -155,7 +156,8 @@ func TestChartLeavesIDsToOpenShift(t *testing.T) {
 	}
 }
 
-// Only a Service with a cluster IP resolves while its pod is pending.
+// Each server needs a Service with a cluster IP. Without a cluster IP, the Service's name does not resolve while its
+// pod is pending.
 func TestChartGivesEachServerALastingName(t *testing.T) {
 	want := map[string]any{"qiao": nil, "qiao-0": "qiao-0", "qiao-1": "qiao-1", "qiao-2": "qiao-2"}
 	require.Equal(t, want, rendered(t, "cluster").services)

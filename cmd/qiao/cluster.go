@@ -100,7 +100,7 @@ func stateOf(m *operator.Member) string {
 	return "ok"
 }
 
-// membership holds the flags and helpers shared by the commands that change a cluster: add, remove, replace and
+// membershipFlags holds the flags and helpers shared by the commands that change a cluster: add, remove, replace and
 // transfer.
 type membership struct {
 	apiFlags
@@ -251,8 +251,8 @@ func (m *membership) remove(ctx context.Context, name string) error {
 	return m.await(ctx, name, "node "+name+" is being removed, but has its vote still", func(n *operator.Member) bool { return n == nil || n.Role == operator.Leaving })
 }
 
-// replace adds the node name, and then removes the node old. It skips any step that is already done, so an interrupted
-// command can be run again.
+// replace adds the node newName, and then removes the node oldName. It skips any step that is already done, so an
+// interrupted command can be run again.
 func (m *membership) replace(ctx context.Context, old, name, address string) error {
 	gone, err := m.find(ctx, old)
 	if err != nil {
@@ -276,7 +276,7 @@ func (m *membership) replace(ctx context.Context, old, name, address string) err
 	return m.remove(ctx, old)
 }
 
-// These intervals control how membership.await polls a node's status and reports progress.
+// These intervals control how membershipFlags.await polls a node's status and reports progress.
 const (
 	memberEvery = 200 * time.Millisecond
 	// toldEvery is the minimum interval between two progress messages.
@@ -284,8 +284,8 @@ const (
 )
 
 // await polls the status of the named node until done returns true, and prints progress meanwhile. done receives nil if
-// the node is not a member. After m.wait, await gives up with an error whose message begins with otherwise. If m.wait
-// is not positive, await returns immediately.
+// the node is not a member. After m.wait, await gives up with an error that begins with timeoutMessage. If m.wait is
+// not positive, await returns immediately.
 func (m *membership) await(ctx context.Context, name, otherwise string, done func(*operator.Member) bool) error {
 	if m.wait <= 0 {
 		return nil
@@ -317,7 +317,7 @@ func (m *membership) await(ctx context.Context, name, otherwise string, done fun
 	}
 }
 
-// howFar returns a progress message for a node, given the results of find.
+// memberProgressText returns a progress message for a node, given the results of findMember.
 func howFar(name string, node *operator.Member, err error) string {
 	switch {
 	case err != nil:

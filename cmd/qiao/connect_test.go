@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// secureCluster prepares a cluster whose file demands client certificates and names no node as its own.
+// secureCluster prepares a cluster whose configuration file requires client certificates. The file does not say which
+// node is the local one.
 func secureCluster(t *testing.T) (c *clusterProcesses, authority *certs.Authority, file string) {
 	authority, err := certs.OpenAuthority(t.TempDir())
 	require.NoError(t, err)
@@ -28,7 +29,7 @@ func secureCluster(t *testing.T) (c *clusterProcesses, authority *certs.Authorit
 	return c, authority, file
 }
 
-// eventuallyPrints runs a command until its output or its error has a text.
+// eventuallyPrints repeats a command until its output or its error contains text.
 func eventuallyPrints(t *testing.T, text, name string, args ...string) {
 	t.Helper()
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
@@ -75,7 +76,7 @@ func TestTheCommandsCertificateIsNotTheServers(t *testing.T) {
 			t.Setenv(prefix+name+"_FILE", authority.Path(file))
 		}
 	}
-	c.more = append(c.more, "--cluster-nodes", strings.Split(c.nodes, ",")[0]) // it needs no others to answer
+	c.more = append(c.more, "--cluster-nodes", strings.Split(c.nodes, ",")[0]) // a single node, so that it can respond without the others
 	export(t, "QIAO_CLIENT_TLS_")
 	c.start("a")
 	eventuallyPrints(t, "leader  ", "cluster", "status", "--server", c.all["a"].address)

@@ -12,8 +12,8 @@ import (
 
 const shopCommand = "shop"
 
-// newDemoCommand returns the "qiao demo" command. self returns the path of the executable that the demo starts for its
-// coordinator and services.
+// newDemoCommand returns the "qiao demo" command. executable returns the path of the program that the demo starts for
+// its coordinator and services.
 func newDemoCommand(self func() (string, error)) *cobra.Command {
 	var cfg play.Crowd
 	cmd := &cobra.Command{

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The whole product once: coordinator, SDK, four services and their databases,
-// with every process killed on the way.
+// This is an end-to-end test of the coordinator, the SDK, and four services with their databases. Every process is
+// killed during the run.
 func TestDemoEndsConsistent(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -23,8 +23,9 @@ func TestDemoEndsConsistent(t *testing.T) {
 		{"MariaDB", func(t *testing.T) []string { return []string{"--mysql", testenv.MariaDB(t)} }},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			// Nobody reads what the race detector tells of processes that are killed, and it
-			// makes them slow. test/faults has it in such processes, and reads it.
+			// Use a program without the race detector. It makes the processes slow, and this test does not read the
+			// race reports of the processes that it kills. The package test/faults runs killed processes with the race
+			// detector, and checks their reports.
 			demo := newDemoCommand(func() (string, error) { return testenv.DemoProgram(t), nil })
 			var out bytes.Buffer
 			demo.SetOut(&out)
@@ -58,7 +59,7 @@ func TestDemoNamesWhatIsWrong(t *testing.T) {
 	}
 }
 
-// neverEnding is a standard input that a parent holds open.
+// neverEnding simulates a standard input that the parent process keeps open.
 type neverEnding struct{}
 
 func (*neverEnding) Read([]byte) (int, error) { select {} }

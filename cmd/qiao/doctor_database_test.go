@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// examined is a service's database with an undo table.
+// serviceDatabase is a service's database with an undo table.
 type examined struct {
 	t           *testing.T
 	db          *sql.DB
@@ -48,7 +48,8 @@ func (e *examined) exec(statements ...string) {
 	}
 }
 
-// doctor ignores the exit code: on a shared database server, other tests' locks are problems.
+// doctor runs "qiao doctor" on the database, and returns its output. It ignores the exit code, because on a shared
+// database server, the locks of other tests are reported as problems.
 func (e *examined) doctor(server *serverProcess, flags ...string) string {
 	out, _ := command("doctor", append([]string{"--server", server.address, "--driver", e.driver, "--dsn", e.dsn}, flags...)...)
 	return out
@@ -127,8 +128,8 @@ func TestDoctorWarnsOfASecondCluster(t *testing.T) {
 	ended := c.begin(time.Hour)
 	call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: ended}})
 	server.kill()
-	server = startServerProcess(t, dir)         // under another address
-	other := startServerProcess(t, t.TempDir()) // with the same advertised address
+	server = startServerProcess(t, dir)         // restarts on a different listen address
+	other := startServerProcess(t, t.TempDir()) // a second cluster with the same advertised address
 	foreign := other.client("db").begin(time.Hour)
 	examineEach(t, func(t *testing.T, e *examined) {
 		const now, longAgo = "CURRENT_TIMESTAMP", "'2020-01-01 00:00:00'"
@@ -138,10 +139,10 @@ func TestDoctorWarnsOfASecondCluster(t *testing.T) {
 		}
 		record(open, 0, longAgo)
 		record(ended, 0, now)
-		record("127.0.0.2:1:2", 1, now) // the marker of a rollback
+		record("127.0.0.2:1:2", 1, now) // status 1 is the marker that a rollback leaves
 		require.Contains(t, e.doctor(server), "ok      coordinators:")
 
-		record(foreign, 0, now) // this cluster may as well have lost it
+		record(foreign, 0, now) // could also be a transaction that this cluster has lost
 		record("127.0.0.3:1:3", 0, longAgo)
 		record("127.0.0.4:1:4", 0, now)
 		record("no XID", 0, longAgo)
@@ -151,7 +152,8 @@ func TestDoctorWarnsOfASecondCluster(t *testing.T) {
 		require.Regexp(t, "NOTE    undo records: .*: 4. ", out)
 		require.Contains(t, out, "2020-01-01 00:00:00 127.0.0.3:1:3 branch 1: unknown to the coordinator")
 
-		// Only another cluster would finish transactions that this one does not know.
+		// Simulate undo records that come and go. Only another cluster could finish transactions that this cluster does
+		// not know.
 		e.exec("DELETE FROM undo_log")
 		done := make(chan string, 1)
 		go func() { done <- e.doctor(server) }()

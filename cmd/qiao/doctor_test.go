@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Doctor changes nothing: it refuses a mistyped database, and creates none.
+// The doctor must change nothing. It refuses a mistyped SQLite file name, and does not create the file.
 func TestDoctorRefusesADatabaseThatItCannotOpen(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "mistyped.db")
@@ -35,7 +35,8 @@ func TestDoctorRefusesADatabaseThatItCannotOpen(t *testing.T) {
 	}
 }
 
-// Most services' users may not see who waits for whom. That is not taken for "nobody waits".
+// Most services' database users lack the privilege to see lock waits. The doctor must not conclude from this that no
+// session is waiting.
 func TestDoctorAsksForAUserWhoSeesLocks(t *testing.T) {
 	t.Parallel()
 	dsn := testenv.MariaDB(t)
@@ -63,7 +64,7 @@ func TestDoctorAsksForAUserWhoSeesLocks(t *testing.T) {
 	require.Contains(t, out, "the database's administrator")
 }
 
-// A service that can only read keeps the rows locked of all transactions that it has to roll back.
+// A service whose database is read-only cannot roll back its branches, so their rows stay locked.
 func TestDoctorNoticesAReadOnlyDatabase(t *testing.T) {
 	t.Parallel()
 	dsn := testenv.PostgreSQL(t)
@@ -81,12 +82,14 @@ func TestDoctorNoticesAReadOnlyDatabase(t *testing.T) {
 	}
 }
 
-// A branch of XA that is prepared when the server loses its data keeps its rows locked until somebody ends it, who does not know its name.
+// If the server loses its data while an XA branch is prepared, the branch keeps its rows locked until an operator ends
+// it. The operator does not know the branch's name, so the doctor must print the statement that ends it.
 func TestDoctorEndsPreparedBranchesThatNobodyKnows(t *testing.T) {
 	t.Parallel()
 	server := startServerProcess(t, t.TempDir())
 	encode := base64.StdEncoding.EncodeToString
-	// MariaDB lists the prepared branches of all its databases, so on a shared server the doctor would name those of other packages' tests.
+	// Use a private MariaDB server. MariaDB lists the prepared branches of all its databases, so on a shared server the
+	// doctor would also report the branches of other packages' tests.
 	mariaDB := testenv.OwnMySQLServers()[0].Database
 	for driver, test := range map[string]struct {
 		source  func(testing.TB) string
@@ -100,7 +103,7 @@ func TestDoctorEndsPreparedBranchesThatNobodyKnows(t *testing.T) {
 		db, err := sql.Open(driver, dsn)
 		require.NoError(t, err)
 		defer db.Close()
-		db.SetMaxIdleConns(0) // MariaDB lets others end a branch when its session is over
+		db.SetMaxIdleConns(0) // MariaDB lets another session end a branch only after the branch's own session has closed
 		_, err = db.Exec("CREATE TABLE t (id INT PRIMARY KEY)")
 		require.NoError(t, err)
 		session, err := db.Conn(t.Context())

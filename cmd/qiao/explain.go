@@ -145,6 +145,7 @@ func sqlArguments(texts []string) []any {
 	args := make([]any, len(texts))
 	for i, text := range texts {
 		args[i] = text
+		// Only the plain form of an integer survives parsing and formatting unchanged.
 		if n, _ := strconv.ParseInt(text, 10, 64); strconv.FormatInt(n, 10) == text {
 			args[i] = n
 		}
@@ -152,6 +153,7 @@ func sqlArguments(texts []string) []any {
 	return args
 }
 
+// printExplanation prints e as text, with the title of each section in the left column.
 func printExplanation(out io.Writer, e at.Explanation) error {
 	var b strings.Builder
 	section := func(title string, lines ...string) {

@@ -28,8 +28,9 @@ import (
 
 var addressInDSN = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 
-// floatingAddress returns a DSN that leads to the server of another. move breaks its connections, and leads it to the
-// server of a further DSN, or with "" to none.
+// floatingAddress starts a TCP proxy to the database server of the DSN target, and returns a DSN that uses the proxy.
+// move closes the proxy's connections, and redirects it to the server of another DSN. After move(""), it leads to no
+// server.
 func floatingAddress(t *testing.T, target string) (dsn string, move func(string)) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -82,7 +83,8 @@ func startSeller(t *testing.T, p *serverProcess, cfg datasource.Config) *seller 
 	return s
 }
 
-// sell leaves the transaction undecided.
+// sell inserts a sale in a new global transaction, and leaves the transaction undecided. The returned function commits
+// it.
 func (s *seller) sell(key string) (commit func()) {
 	ctx := s.t.Context()
 	tx, err := s.c.TM().Begin(ctx, tm.Options{Name: "sell", BusinessKey: key, Timeout: time.Hour})
@@ -109,7 +111,7 @@ func prepareSales(t *testing.T, driver, dsn string) *sql.DB {
 	return administer(t, driver, dsn, "CREATE TABLE sale (id VARCHAR(40) PRIMARY KEY)")
 }
 
-// reportedCauses returns the examples that qiao doctor has of a hazard.
+// reportedCauses returns the causes of the examples that "qiao doctor" reports for a kind of hazard.
 func reportedCauses(p *serverProcess, kind ext.HazardKind) (causes []string) {
 	out, _ := command("doctor", "--server", p.address, "--json")
 	var report struct{ Findings []doctor.Finding }
@@ -188,7 +190,7 @@ func testPromotion(t *testing.T, driver, primary, replica string, moveUpstream f
 		mode             datasource.Mode
 		restarts, proves bool
 		*seller
-		p      *serverProcess // of its own, so that no service reports for another
+		p      *serverProcess // each service has its own server, so that the services' reports cannot be confused
 		lost   []string
 		commit func()
 	}{
@@ -208,7 +210,7 @@ func testPromotion(t *testing.T, driver, primary, replica string, moveUpstream f
 			s.lost = append(s.lost, fmt.Sprint(s.name, "-", i))
 			s.sell(s.lost[i])()
 		}
-		rolledBackOrder(t, s.p) // on another resource
+		rolledBackOrder(t, s.p) // uses a different resource
 	}
 	for _, s := range services {
 		awaitHistory(t, s.p, []string{"history", "--status", "Committed"}, s.lost...)
@@ -252,7 +254,7 @@ func TestARestartHidesNoSecondNameAndIsNoFailover(t *testing.T) {
 	server.Restart()
 	alias, _ := floatingAddress(t, dsn)
 	startSeller(t, p, datasource.Config{Driver: "pgx", DSN: alias})
-	awaitCause(t, p, ext.HazardTwoNames) // although the first service is idle
+	awaitCause(t, p, ext.HazardTwoNames) // must be reported although the first service is idle
 	commit()
 	awaitHistory(t, p, []string{"history"}, "kept")
 	require.Empty(t, reportedCauses(p, ext.HazardFailover))

@@ -107,7 +107,7 @@ type frameDecoder struct {
 }
 
 // run detects whether the input is a packet capture or hex text, and decodes it. The summary of a capture is written to
-// notes.
+// stderr.
 func (d *frameDecoder) run(in *bufio.Reader, notes io.Writer) error {
 	start, err := in.Peek(4)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -178,6 +178,7 @@ func (d *frameDecoder) line(number int, text string) {
 		column := strings.IndexFunc(text, func(r rune) bool { return !strings.ContainsRune(hexOrBlank, r) })
 		err = fmt.Errorf("column %d is no hex digit: %w", column+1, err)
 	}
+
 	var stream wiretap.Stream
 	show := func(p wiretap.Piece) { d.piece(o, p) }
 	stream.Feed(b[:n], show)
@@ -218,6 +219,7 @@ func (d *frameDecoder) capture(in io.Reader, notes io.Writer) error {
 			delete(streams, key)
 		}
 	})
+
 	fmt.Fprintf(notes, "%d packets; %d of them are not TCP over IP, or fragments; %d directions of connections speak another protocol\n",
 		counts.Packets, counts.Other, foreign)
 	return errors.Join(err, d.err)

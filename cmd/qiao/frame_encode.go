@@ -35,7 +35,7 @@ the exit code is 1.`,
 }
 
 // encodeFrames reads one JSON object per line from in, and writes each as a hex frame to out. It reports invalid
-// objects to notes and continues, but returns an error at the end.
+// objects to stderr and continues, but returns an error at the end.
 func encodeFrames(in io.Reader, out, notes io.Writer) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, maxLine)

@@ -103,6 +103,7 @@ func (p *trafficPrinter) show(e wiretap.Event) {
 	}
 }
 
+// textLines formats an event as lines of text: its note, its decoded frame, or the reason why the frame is unreadable.
 func (p *trafficPrinter) lines(e wiretap.Event) []string {
 	if e.Note != "" {
 		return []string{e.Note}
@@ -115,6 +116,8 @@ func (p *trafficPrinter) lines(e wiretap.Event) []string {
 	return f.Lines()
 }
 
+// translatePiece calls translate with the piece's frame. If the piece holds an error instead of a frame, it returns
+// that error.
 func (p *trafficPrinter) read(piece wiretap.Piece, translate func([]byte) (*wiretext.Frame, error)) (*wiretext.Frame, error) {
 	if piece.Err != nil {
 		return nil, piece.Err

@@ -20,7 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// runFrame runs a command with an input.
+// runFrame runs a subcommand of "qiao frame" with the given standard input, and returns its standard output and
+// standard error.
 func runFrame(t *testing.T, input string, args ...string) (out, notes string, err error) {
 	t.Helper()
 	root := newRootCommand()
@@ -33,7 +34,7 @@ func runFrame(t *testing.T, input string, args ...string) (out, notes string, er
 	return stdout.String(), stderr.String(), err
 }
 
-// What decode prints of the frames that Java sent, encode turns back into them.
+// Decoding the frames that Java sent, and encoding the result, must reproduce the original frames.
 func TestFrameEncodeIsTheInverseOfDecode(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../protocol/testdata/*.jsonl")
@@ -84,8 +85,8 @@ func TestFrameDecodeReadsCaptures(t *testing.T) {
 	}
 }
 
-// Every line of input is answered by its frames, or by what is wrong with it and
-// where; then the exit code is 1.
+// For each invalid line of input, decode prints the error and its offset, together with the line's valid frames. The
+// exit code is then 1.
 func TestFrameDecodeSaysWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	const ping = "dada0100000010001003010000000001"
@@ -153,8 +154,8 @@ func TestFrameNamesWhatIsWrong(t *testing.T) {
 	}
 }
 
-// startProxy starts one as a process before a server, and moves the server's
-// address to the proxy's. What the proxy prints arrives when it has ended.
+// startProxy starts "qiao frame proxy" as a process in front of the server p, and sets p.address to the proxy's
+// address. The returned function stops the proxy, and returns its output.
 func startProxy(t *testing.T, p *serverProcess, args ...string) (printed func() string) {
 	t.Helper()
 	cmd := exec.Command(program(), append([]string{"frame", "proxy", "127.0.0.1:0", p.address}, args...)...)
@@ -163,7 +164,7 @@ func startProxy(t *testing.T, p *serverProcess, args ...string) (printed func() 
 	stderr, err := cmd.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Process.Kill() }) // fails when it has ended
+	t.Cleanup(func() { _ = cmd.Process.Kill() }) // fails harmlessly if the proxy has already exited
 	line, err := bufio.NewReader(stderr).ReadString('\n')
 	require.NoError(t, err)
 	p.address = regexp.MustCompile(`^forwarding (\S+) to `).FindStringSubmatch(line)[1]

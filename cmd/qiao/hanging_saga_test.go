@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// trip is a saga of three steps. If undo is among its parameters, it undoes them when one fails; else it goes on with the one that has
-// failed.
+// trip is a state machine with three steps. If a step fails, the saga normally retries that step. But if the last step
+// fails with the error Full, the saga compensates its steps.
 const trip = `{"Name": "trip", "StartState": "Car", "Version": "1", "States": {
   "Car": {"Type": "ServiceTask", "ServiceName": "trip", "ServiceMethod": "car", "IsForUpdate": true, "CompensateState": "NoCar", "Next": "Hotel"},
   "Hotel": {"Type": "ServiceTask", "ServiceName": "trip", "ServiceMethod": "hotel", "IsForUpdate": true, "CompensateState": "NoHotel", "Next": "Flight"},
@@ -33,12 +33,14 @@ const trip = `{"Name": "trip", "StartState": "Car", "Version": "1", "States": {
   "Failed": {"Type": "Fail", "ErrorCode": "FULL", "Message": "no seat"},
   "End": {"Type": "Succeed"}}}`
 
-// agency runs trips. What its steps are to fail with is in failing.
+// agency is a fake travel agency that serves the steps of the trip sagas. failing maps the name of a step to the error
+// that it returns.
 type agency struct {
 	mu      sync.Mutex
 	failing map[string]error
 	calls   []string
-	// held, if there is one, is told of each call, which then waits until it is closed.
+	// held, if it is not nil, pauses the calls. Each call sends on the channel, and then waits until the channel is
+	// closed.
 	held chan struct{}
 }
 
@@ -57,7 +59,7 @@ func (a *agency) step(name string) func() error {
 	}
 }
 
-// fail has steps fail from now on, and forgets what was called.
+// fail sets the steps that fail from now on, and clears the recorded calls.
 func (a *agency) fail(failing map[string]error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -71,7 +73,7 @@ func (a *agency) called(name string) bool {
 	return slices.Contains(a.calls, name)
 }
 
-// journey is a trip in code.
+// journey returns the trip as a saga in Go code.
 func (a *agency) journey() *saga.Flow[string, string] {
 	return saga.Code("journey", "1", func(c *saga.Context, _ string) (string, error) {
 		for _, name := range []string{"car", "hotel", "flight"} {
@@ -85,7 +87,7 @@ func (a *agency) journey() *saga.Flow[string, string] {
 	})
 }
 
-// On call for sagas: a step that fails again and again is done, or undone, by hand, and the saga goes on.
+// If a saga's step keeps failing, an operator does or undoes the step by hand and resolves it. The saga then continues.
 func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 	t.Parallel()
 	h := &hanging{T: t, server: startServerProcess(t, t.TempDir())}
@@ -117,7 +119,8 @@ func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 		_, err := engine.Start(t.Context(), name, nil, saga.StartOptions{})
 		require.NoError(t, err)
 	}
-	// tried starts a saga and waits until the coordinator has ordered it on, in vain.
+	// tried starts a saga, and waits until the coordinator has asked the engine to continue it, and that attempt has
+	// failed too.
 	tried := func(name string, failing map[string]error) (d operator.Details) {
 		t.Helper()
 		a.fail(failing)
@@ -148,19 +151,20 @@ func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 	a.resolvedTooEarly(h, tried("trip", map[string]error{"hotel": broken}))
 }
 
-// resolve resolves the hotel as a script may: without stopping the retries.
+// resolve resolves the hotel step without stopping the retries first, as a script might.
 func (h *hanging) resolve(d operator.Details) string {
 	h.Helper()
 	for {
 		out, err := command("tx", "resolve", d.XID, strconv.FormatInt(d.Parts[1].ID, 10), "--reason", "called the hotel", "--wait", "2m", "--server", h.server.address)
-		if err == nil || !strings.Contains(err.Error(), saga.ErrRunning.Error()) { // the step may be tried again at this very moment
+		if err == nil || !strings.Contains(err.Error(), saga.ErrRunning.Error()) { // otherwise a retry of the step is running right now
 			require.NoError(h, err, out)
 			return out
 		}
 	}
 }
 
-// resolvedTooEarly: a step that is under way may still do what a person has done by hand, who must be told.
+// resolvedTooEarly checks that resolve is refused while the step is running. The running step could repeat the work
+// that the operator has done by hand, so the operator must be warned.
 func (a *agency) resolvedTooEarly(t *hanging, d operator.Details) {
 	held := make(chan struct{})
 	a.mu.Lock()

@@ -24,17 +24,18 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// hanging is a service with a table of stock, a server, and the operator's shell.
+// operatorFixture holds a server and a service's database with a stock table, and runs an operator's commands against
+// them.
 type hanging struct {
 	*testing.T
 	server      *serverProcess
 	driver, dsn string
-	// plain is the database as a program has it that knows nothing of global transactions.
+	// plain accesses the database directly, like a program that does not use global transactions.
 	plain *sql.DB
 }
 
-// On call with the commands alone: each transaction that hangs is found, explained and ended,
-// and the books are right afterwards.
+// Using only the qiao commands, an operator can find, diagnose and end each kind of stuck transaction. The data is
+// consistent afterwards.
 func TestAnOperatorEndsWhatHangs(t *testing.T) {
 	t.Parallel()
 	for name, source := range map[string]func(testing.TB) string{"mysql": testenv.MariaDB, "pgx": testenv.PostgreSQL} {
@@ -77,7 +78,7 @@ func (h *hanging) amount(item string) (n int) {
 	return n
 }
 
-// run carries out a command of the operator.
+// run executes an operator's command against the server, and returns its output. The command must succeed.
 func (h *hanging) run(args ...string) string {
 	h.Helper()
 	out, err := command(args[0], append(args[1:], "--server", h.server.address)...)
@@ -85,7 +86,7 @@ func (h *hanging) run(args ...string) string {
 	return out
 }
 
-// service starts a process of the service, as it were; end ends it.
+// startService simulates the start of a service process: it opens a client and a data source. end closes both.
 func (h *hanging) service() (c *client.Client, db *sql.DB, end func()) {
 	h.Helper()
 	c, err := client.Open(h.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock"})
@@ -98,7 +99,7 @@ func (h *hanging) service() (c *client.Client, db *sql.DB, end func()) {
 	}
 }
 
-// stuck is the one transaction that waits for somebody.
+// awaitStuck waits until exactly one transaction is stuck, and returns its details.
 func (h *hanging) stuck() operator.Details {
 	h.Helper()
 	var page operator.Page[operator.Transaction]
@@ -111,8 +112,8 @@ func (h *hanging) stuck() operator.Details {
 	return d
 }
 
-// dirty leaves a transaction that cannot be rolled back: somebody else changed its row to 7. end
-// ends the service.
+// failRollback creates a transaction that cannot be rolled back, because another writer has changed its row to 7. end
+// stops the service.
 func (h *hanging) dirty(item string) (d operator.Details, end func()) {
 	h.Helper()
 	c, db, end := h.service()
@@ -133,7 +134,8 @@ func (h *hanging) dirty(item string) (d operator.Details, end func()) {
 	return d, end
 }
 
-// corrected: the row is put as the transaction left it, and the rollback goes on.
+// testRowCorrected checks that a rollback succeeds after the operator has restored the value that the transaction
+// wrote.
 func (h *hanging) corrected() {
 	d, end := h.dirty("nail")
 	defer end()
@@ -145,7 +147,8 @@ func (h *hanging) corrected() {
 	require.Contains(h, audit, operatorName())
 }
 
-// kept: what somebody else wrote stays; the undo record is deleted as the refusal says.
+// testOtherWriteKept checks that the operator can keep the other writer's value. The first resolve is refused, and its
+// error has the statement that deletes the undo record.
 func (h *hanging) kept() {
 	d, end := h.dirty("bolt")
 	defer end()
@@ -162,11 +165,11 @@ func (h *hanging) kept() {
 	require.Equal(h, 7, h.amount("bolt"))
 }
 
-// away: the service dies before its transaction is decided, and comes back after an operator has
-// rolled it back.
+// testServiceAway checks the case in which the service dies before its transaction is decided, and restarts after an
+// operator has requested the rollback.
 func (h *hanging) away() {
 	_, db, end := h.service()
-	x := h.server.client("none").begin(time.Hour) // a client that is closed in good order would roll back its own
+	x := h.server.client("none").begin(time.Hour) // a separate client, because a clean Close would roll back the service's own transactions
 	_, err := db.ExecContext(xid.NewContext(h.Context(), x), "UPDATE stock SET amount = amount - 1 WHERE item = 'nut'")
 	require.NoError(h, err)
 	end()
@@ -184,7 +187,8 @@ func (h *hanging) away() {
 	require.Equal(h, 100, h.amount("nut"))
 }
 
-// forgotten: an application does not decide, and others ask for its row in vain.
+// testUndecidedTransaction checks the case in which an application never commits or rolls back, so that other
+// transactions fail to lock its row.
 func (h *hanging) forgotten() {
 	c, db, end := h.service()
 	defer end()
@@ -195,7 +199,7 @@ func (h *hanging) forgotten() {
 		return err
 	}
 	require.NoError(h, take(xid.NewContext(h.Context(), tx.XID())))
-	require.Eventually(h, func() bool { // it counts when it is ten seconds old
+	require.Eventually(h, func() bool { // the doctor reports the transaction once it is ten seconds old
 		require.ErrorIs(h, c.TM().Run(h.Context(), tm.Options{Name: "another order"}, take), rm.ErrLockConflict)
 		out, _ := command("doctor", "--server", h.server.address)
 		return strings.Contains(out, "qiao tx rollback "+tx.XID())
@@ -205,13 +209,14 @@ func (h *hanging) forgotten() {
 	require.Equal(h, 100, h.amount("nut"))
 }
 
-// locked: a forgotten session keeps a row of the service's database locked, of which the server hears nothing.
+// testDatabaseLock checks the case in which a forgotten session keeps a row locked in the service's database. The
+// coordinator knows nothing about that lock.
 func (h *hanging) locked() {
 	c, db, end := h.service()
 	defer end()
 	forgotten, err := h.plain.BeginTx(h.Context(), nil)
 	require.NoError(h, err)
-	defer func() { _ = forgotten.Rollback() }() // its session is gone
+	defer func() { _ = forgotten.Rollback() }() // fails, because the session has been killed
 	_, err = forgotten.ExecContext(h.Context(), "UPDATE stock SET amount = 0 WHERE item = 'pin'")
 	require.NoError(h, err)
 	ended := make(chan error, 1)
@@ -221,7 +226,8 @@ func (h *hanging) locked() {
 			return err
 		})
 	}()
-	// Tests of others use the server, too, and may keep each other waiting.
+	// Other tests share the database server, and may have lock waits too. So look for the exact statement that kills
+	// this session.
 	ends := "SELECT CONCAT('KILL ', CONNECTION_ID())"
 	if h.driver == "pgx" {
 		ends = "SELECT 'SELECT pg_terminate_backend(' || pg_backend_pid() || ')'"
@@ -231,17 +237,17 @@ func (h *hanging) locked() {
 	require.Eventually(h, func() bool {
 		out, _ := command("doctor", "--server", h.server.address, "--driver", h.driver, "--dsn", h.dsn)
 		return strings.Contains(out, statement+"\n")
-	}, serverPatience, 500*time.Millisecond) // InnoDB renews its list of waits only when nobody has read it for 100 ms
+	}, serverPatience, 500*time.Millisecond) // InnoDB refreshes its list of lock waits only if the list has not been read for 100 ms
 	h.exec(statement)
 	require.NoError(h, <-ended)
 	require.Equal(h, 99, h.amount("pin"))
-	require.Eventually(h, func() bool { // the service gets its order
+	require.Eventually(h, func() bool { // wait until the service has handled its phase-two request
 		return strings.Contains(h.run("tx", "list"), "no open transaction matches")
 	}, serverPatience, 50*time.Millisecond)
 }
 
-// hungTry: a try does not return, and keeps its rows locked in the database, long before its
-// transaction's time-out. The rollback ends it, and it takes no effect afterwards.
+// testHungTry checks the case in which a TCC try does not return and keeps its rows locked in the database, while the
+// transaction's timeout is still far away. A rollback must end the try, and the try must have no effect afterwards.
 func (h *hanging) hungTry() {
 	c, _, end := h.service()
 	defer end()
@@ -289,7 +295,8 @@ func (h *hanging) hungTry() {
 	require.Equal(h, 100, h.amount("cap"))
 }
 
-// brokenCancel: a cancel can never succeed. What is shown says how the transaction ends all the same.
+// testBrokenCancel checks the case in which a TCC cancel can never succeed. "qiao tx show" must explain how to end the
+// transaction anyway.
 func (h *hanging) brokenCancel() {
 	c, _, end := h.service()
 	fine := func(context.Context, string) error { return nil }

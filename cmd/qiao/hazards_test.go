@@ -40,7 +40,7 @@ func (h *hanging) requireHazards(kind ext.HazardKind, n int) {
 	require.Contains(h, h.metricsText(), fmt.Sprintf("qiao_hazards_total{kind=%q} %d\n", kind, n))
 }
 
-// report sends one hazard from a client of its own.
+// report sends one hazard from a new client.
 func (h *hanging) report(kind ext.HazardKind) {
 	h.Helper()
 	app, err := client.Open(h.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "shop"})
@@ -101,7 +101,7 @@ func TestAnOperatorDecidesOnAnUndoneRow(t *testing.T) {
 	t.Parallel()
 	h := stockOnSQLite(t)
 	h.exec("ALTER TABLE stock ADD views INT")
-	// sell takes 1 of 100, lets a job write the row, and rolls back.
+	// sell takes 1 of the 100 items, lets a job outside the transaction write the row, and rolls back.
 	sell := func(checked bool, item, job string, operate func(x string)) {
 		c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock", TM: tm.Config{Checked: checked}})
 		require.NoError(t, err)
@@ -175,7 +175,7 @@ func TestTheTimelineShowsACallWithoutAReceipt(t *testing.T) {
 		}), outcome)
 		return x
 	}
-	committed := order(40, nil) // uses up the route's sample
+	committed := order(40, nil) // exhausts the number of reports that are sampled for this route
 	rolledBack := order(1, errors.New("declined"))
 	require.NoError(t, c.Close(t.Context()))
 
@@ -214,7 +214,7 @@ func TestAHazardNamesItsOrder(t *testing.T) {
 	}))
 	require.Len(t, attempts, 2)
 	eventuallyPrints(t, "(ended)", "tx", "show", attempts[1], "--server", h.server.address)
-	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardRunningCall, XID: attempts[1], Call: "POST /pay"}) // as by a service that lacks the key
+	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardRunningCall, XID: attempts[1], Call: "POST /pay"}) // like a service that does not know the business key
 	require.NoError(t, errors.Join(db.Close(), c.Close(t.Context())))
 
 	const subject = `business key: order-7; service: stock; call: POST \S+/take; table: stock; branch: \d+\n`

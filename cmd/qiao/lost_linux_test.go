@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// runScript gives a script to the database's own client, as the manual says.
+// runScript runs a script with the database's own command-line client, as the manual recommends.
 func runScript(e *examined, script string) {
 	var cmd *exec.Cmd
 	switch e.driver {
@@ -74,7 +74,7 @@ func (o *branchOffice) book(t *testing.T, account int, amounts ...int) *tm.Tx {
 	return tx
 }
 
-// lostIn returns the transactions that qiao doctor lists for a database.
+// lostIn returns the XID and status of each lost transaction that "qiao doctor" lists for a database.
 func lostIn(e *examined, p *serverProcess) (xids []string) {
 	var report struct{ Findings []doctor.Finding }
 	out := e.doctor(p, "--json")
@@ -106,7 +106,7 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 
 			begun := office.book(t, 3)
 			open := office.book(t, 4, -4)
-			redis.Do(t, "SAVE") // it will lose all that follows
+			redis.Do(t, "SAVE") // Redis will lose all later writes when it restarts
 			half := office.book(t, 1, -10)
 			whole := office.book(t, 2, -200, 200)
 			_, err := office.dbs[0].ExecContext(xid.NewContext(t.Context(), begun.XID()), "UPDATE acct SET n = n - 30 WHERE id = 3")
@@ -116,7 +116,7 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 			redis.Restart()
 			p = startServerProcess(t, t.TempDir(), append(redis.StoreFlags(), "--listen", p.address)...)
 			require.NoError(t, begun.Rollback(t.Context()), "it has no branch any more")
-			require.NoError(t, office.book(t, 1, -5, 5).Commit(t.Context())) // business goes on, on the same row
+			require.NoError(t, office.book(t, 1, -5, 5).Commit(t.Context())) // normal traffic continues on the same row
 
 			want := []string{begun.XID() + " Rollbacked", whole.XID() + " unknown", half.XID() + " unknown"}
 			require.Equal(t, want, lostIn(east, p))

@@ -6,7 +6,7 @@
 //
 // Start with newRootCommand in main.go, which lists all subcommands. Most files are named after their subcommand:
 // store_backup.go implements "qiao store backup", for example. The commands that call a running server's HTTP API share
-// the helpers in connect.go and operate.go.
+// the helpers in connect.go and api_command.go.
 package main
 
 import (

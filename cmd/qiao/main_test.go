@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// TestMain lets the test binary be the child processes that commands start.
+// TestMain runs the test binary as qiao if it is given a subcommand. This lets commands start the test binary as their
+// child process.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && !strings.HasPrefix(os.Args[1], "-") {
 		os.Exit(run(os.Args[1:]))
@@ -22,8 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// program is what runs as qiao in a process of its own. Under make test that is the program
-// itself, which costs a fraction of this test binary with the race detector.
+// program returns the executable that runs qiao as a separate process. Under "make test", this is the real program,
+// which is much cheaper to run than the test binary with the race detector.
 func program() string { return cmp.Or(os.Getenv(testenv.DemoVariable), os.Args[0]) }
 
 func TestExitCodeTellsUsageFromFailure(t *testing.T) {
@@ -50,7 +51,7 @@ func TestExitCodeTellsUsageFromFailure(t *testing.T) {
 	}
 }
 
-// Who interrupts a command reads so, not of a context.
+// After an interrupt, the error message must name the signal instead of saying "context canceled".
 func TestAnInterruptIsNamed(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// assistant connects to the tools that a server is offered with.
+// connectAssistant starts an MCP server for the coordinator at the address server, and returns a client session that is
+// connected to it.
 func assistant(t *testing.T, server string, actions bool) *mcp.ClientSession {
 	ours, theirs := mcp.NewInMemoryTransports()
 	serving, err := newAssistantServer(&operator.Client{Server: server}, actions).Connect(t.Context(), ours, nil)
@@ -47,7 +48,7 @@ func TestAnAssistantAsks(t *testing.T) {
 	require.Contains(t, text, "nothing is at /api/v2/transactions/a:1:8")
 }
 
-// Only the person who starts it can let an assistant act.
+// An assistant gets a tool that changes transactions only if the user who starts the MCP server allows actions.
 func TestAnAssistantActsIfAllowed(t *testing.T) {
 	t.Parallel()
 	for _, allowed := range []bool{false, true} {

@@ -104,9 +104,13 @@ func (f *migrateFlags) run(ctx context.Context, dir string, out, notes io.Writer
 }
 
 func (f *migrateFlags) printJSON(plan *migrate.Plan, out io.Writer) error {
+	// The slices are never nil, so that JSON shows an empty list as [] and not as null.
 	report := migrateReport{
-		Dir: plan.Dir, Written: f.write,
-		Files: []migratedFile{}, Left: append([]migrate.Left{}, plan.Left...), Next: append([]migrate.Step{}, plan.Next...),
+		Dir:     plan.Dir,
+		Written: f.write,
+		Files:   []migratedFile{},
+		Left:    append([]migrate.Left{}, plan.Left...),
+		Next:    append([]migrate.Step{}, plan.Next...),
 	}
 	for _, file := range plan.Files {
 		diff, err := file.Diff()
@@ -118,7 +122,7 @@ func (f *migrateFlags) printJSON(plan *migrate.Plan, out io.Writer) error {
 	return printJSON(out, report)
 }
 
-// print writes the diff to out, or with --write the paths of the changed files. Instructions for the user go to notes.
+// print writes the diff to out, or with --write the paths of the changed files. Instructions for the user go to stderr.
 func (f *migrateFlags) print(plan *migrate.Plan, out, notes io.Writer) error {
 	if !plan.Found {
 		fmt.Fprintf(notes, "nothing in %s uses seata-go\n", plan.Dir)
@@ -139,10 +143,12 @@ func (f *migrateFlags) print(plan *migrate.Plan, out, notes io.Writer) error {
 			return err
 		}
 	}
+
 	for _, file := range plan.Clients {
 		fmt.Fprintf(notes, "\n%s sets preset 2, but turns off the safeguards that are likely to refuse work that seata-go accepted. "+
 			"Its comments say when to turn each one on.\n", filepath.Join(plan.Dir, file))
 	}
+
 	if len(plan.Left) > 0 {
 		fmt.Fprintf(notes, "\nLeft to do by hand:\n")
 	}
@@ -153,6 +159,7 @@ func (f *migrateFlags) print(plan *migrate.Plan, out, notes io.Writer) error {
 		}
 		fmt.Fprintf(notes, "%s:%d: %s%s\n", filepath.Join(plan.Dir, l.File), l.Line, what, l.Do)
 	}
+
 	if len(plan.Next) > 0 {
 		fmt.Fprintf(notes, "\nThen:\n")
 	}

@@ -28,11 +28,12 @@ func newService(args ...string) (string, error) {
 	return out.String(), err
 }
 
-// source is the root of this tree, from here.
+// repositoryRoot is the root of the source tree, relative to this package.
 const source = "../.."
 
-// whatGoesWrong is a test in a starter's package: what cannot be opened or served
-// is an error of the starter's own, and no panic. The starter's own test finds a dropped context.
+// starterErrorTest is the source of a test that is added to a generated starter's package. It checks that a failure to
+// open or to serve is returned as an error, and does not panic. It also checks that the starter's own test detects a
+// dropped context.
 const whatGoesWrong = `package main
 
 import (
@@ -89,7 +90,8 @@ func TestWhatGoesWrong(t *testing.T) {
 }
 `
 
-// allowDrop lets the environment drop the context of a call, so that a starter is linked only once.
+// allowDrop patches a starter so that an environment variable makes it drop the context of a call. The same binary then
+// serves both cases, and is linked only once.
 func allowDrop(t *testing.T, file string) {
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
@@ -97,9 +99,9 @@ func allowDrop(t *testing.T, file string) {
 	require.NoError(t, os.WriteFile(file, text, 0o600))
 }
 
-// A starter of each framework and of each mode compiles, has nothing that go vet finds, and its own test
-// runs a transaction that commits and others that roll back. A framework has one file of its own and a mode
-// another: cmd/qiao/internal/starter checks that they fit in every combination.
+// A starter for each framework and for each mode must compile and pass go vet. Its own test must pass too, which runs
+// one transaction that commits and others that roll back. Each framework and each mode has a separate template file,
+// and cmd/qiao/internal/starter checks that all their combinations fit together.
 func TestEveryStarterWorks(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -107,8 +109,8 @@ func TestEveryStarterWorks(t *testing.T) {
 	root := t.TempDir()
 	tree, err := filepath.Abs(source)
 	require.NoError(t, err)
-	work := []string{"work", "init", tree, filepath.Join(tree, "client/dubbo")} // which Go has compiled already
-	// go test -vet=all would not find what go vet has cached about the libraries.
+	work := []string{"work", "init", tree, filepath.Join(tree, "client/dubbo")} // Go has already compiled these modules
+	// Run go vet separately, because "go test -vet=all" would not reuse the cached results of go vet for the libraries.
 	vet := []string{"vet"}
 	test := []string{"test", "-vet=off", "-ldflags=-s -w", "-v"}
 	for i, rpc := range starter.RPCs() {
@@ -156,7 +158,7 @@ func TestNewServiceQuotesTheDirectory(t *testing.T) {
 	assert.Contains(t, out, "\n  cd '"+filepath.Dir(dir)+"/it'\\''s mine'\n")
 }
 
-// The files stay when Go refuses the module, and Go's reason is told.
+// If Go rejects the module, the generated files are kept, and the error includes Go's reason.
 func TestNewServiceTellsWhyGoRefuses(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "order")
@@ -189,8 +191,8 @@ func TestNewServiceRefusesWhatItCannotUse(t *testing.T) {
 	assert.Equal(t, exitUsage, run([]string{"new", "servce"}))
 }
 
-// Within a checkout a module uses that. Elsewhere it requires the program's version, or the error says
-// what to give.
+// Inside a checkout of Qiao, the new module uses that checkout. Elsewhere, it requires the program's version. If that
+// version is not a release, the error names the flag to use.
 func TestWhichVersionsAModuleCanRequire(t *testing.T) {
 	root, err := filepath.Abs(source)
 	require.NoError(t, err)

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// print writes answer as JSON if --json is set. Otherwise it calls text with a writer that aligns tab-separated
+// print writes result as JSON if --json is set. Otherwise it calls printText with a writer that aligns tab-separated
 // columns.
 func (a *apiFlags) print(out io.Writer, answer any, text func(io.Writer)) error {
 	if a.asJSON {
@@ -85,8 +85,8 @@ func hasCode(err error, code string) bool {
 }
 
 // listCommand sets up cmd as an API command that lists items, with the flags --limit and --cursor. limit and cursor
-// must point into the filter that ask sends, because listCommand updates them before it requests each page. show prints
-// the collected items.
+// must point into the filter that fetchPage sends, because listCommand updates them before it requests each page. show
+// prints the collected items.
 func listCommand[T any](a *apiFlags, cmd *cobra.Command, limit *int, cursor *string,
 	ask func(context.Context) (operator.Page[T], error), show func(io.Writer, operator.Page[T]),
 ) *cobra.Command {

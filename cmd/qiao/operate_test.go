@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// answering is a server that gives the same answers always, by the request's path and query.
+// startStubServer starts an HTTP server with a fixed JSON response for each path and query, and returns its address.
 func answering(t *testing.T, answers map[string]any) string {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		answer, ok := answers[r.URL.RequestURI()]
@@ -35,7 +35,7 @@ func answering(t *testing.T, answers map[string]any) string {
 	return s.Listener.Addr().String()
 }
 
-// A page may be empty though more follow: people see one list all the same.
+// A page may be empty although more pages follow. The command must continue, and print a single list.
 func TestAListGoesOnWhereAPageIsEmpty(t *testing.T) {
 	t.Parallel()
 	hangs := operator.Transaction{XID: "a:1:7", Status: "RollbackFailed", Began: time.Now().Add(-3 * time.Hour), Name: "order", Reason: "the row was changed"}
@@ -58,7 +58,7 @@ func TestAListGoesOnWhereAPageIsEmpty(t *testing.T) {
 	assert.Equal(t, "8", page.Next)
 }
 
-// What services and users wrote must not control the operator's terminal.
+// Text from services and users is escaped, so that it cannot control the operator's terminal.
 func TestForeignTextsAreVisible(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -80,8 +80,8 @@ func TestForeignTextsAreVisible(t *testing.T) {
 	assert.NotContains(t, out, "\x1b")
 }
 
-// Whatever users named, every command that shows it writes no control character, and one long name
-// does not push the columns after it out of sight.
+// No command may print a control character from a name that a user has chosen. A long name must not push the following
+// columns off the screen.
 func TestNamesOfUsersInEveryView(t *testing.T) {
 	t.Parallel()
 	name := "<b>订单</b>\x1b[2J\x1b]0;title\a\r\t\u202e\u009b31m" + strings.Repeat("x", 5000)
@@ -122,7 +122,8 @@ func TestTheRecordHasHeadings(t *testing.T) {
 	assert.Regexp(t, `^XID, ACCOUNT OR NODE +TIME +ACTION +BY \(FROM\) +BEFORE → AFTER +REASON *\na:1:7 .* retry +ann \(10.0.0.9\) +RollbackFailed → RollbackRetrying +row corrected *\n$`, out)
 }
 
-// A cluster that changes its leader is no reason to take an action for failed, and to repeat it.
+// Watching must continue while the cluster changes its leader. Otherwise the operator would think that an action has
+// failed, and repeat it.
 func TestWatchingGoesOnWithoutALeader(t *testing.T) {
 	t.Parallel()
 	stands := func(status string, phase operator.Phase, revision uint64) operator.Details {
@@ -143,7 +144,8 @@ func TestWatchingGoesOnWithoutALeader(t *testing.T) {
 	assert.Regexp(t, `^\S+  Rollbacking, .*\n\S+  Rollbacked\n$`, out)
 }
 
-// A saga that is running registers a branch for each step, also between the command's two requests.
+// A running saga registers a branch for each step, so the revision may change between the command's two requests. The
+// rollback must not be refused because of that.
 func TestARollbackIsNotRefusedForANewBranch(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -190,7 +192,8 @@ func TestAgesAreShort(t *testing.T) {
 	}
 }
 
-// A reason keeps its lines, and what helps if a service is away comes before all actions.
+// "qiao tx show" keeps the line breaks of a reason. If a service is not connected, the advice to start it comes before
+// all actions.
 func TestATransactionIsExplained(t *testing.T) {
 	t.Parallel()
 	server := answering(t, map[string]any{"/api/v2/transactions/a:1:7": operator.Details{
@@ -256,7 +259,8 @@ func TestDoctorNamesProblems(t *testing.T) {
 	assert.Contains(t, problems["transactions"], "1 more")
 }
 
-// A server of a shared store may count for a while what an operator has put right at another one. The list has what is true.
+// With a shared store, a server's overview may count a transaction for a while after an operator has repaired it
+// through another server. The doctor must trust the list of transactions instead.
 func TestDoctorCountsWhatIsListed(t *testing.T) {
 	t.Parallel()
 	server := answering(t, map[string]any{
@@ -268,7 +272,7 @@ func TestDoctorCountsWhatIsListed(t *testing.T) {
 	assert.Contains(t, out, "none waits")
 }
 
-// A transaction that takes long may be in order: it is shown, and the command does not fail.
+// A long-running transaction may be normal. The doctor shows it as a note, and does not fail.
 func TestDoctorShowsWhatTakesLong(t *testing.T) {
 	t.Parallel()
 	server := answering(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "ok", Open: 3, Lingering: 1}})
@@ -277,7 +281,7 @@ func TestDoctorShowsWhatTakesLong(t *testing.T) {
 	assert.Contains(t, out, "NOTE    transactions: they take long, or a service hangs: 1 ")
 }
 
-// A node that knows of no leader knows of no trouble either, and does not say that there is none.
+// A node without a leader cannot know about stuck transactions, so the commands must not report that there are none.
 func TestACommandAsksANodeWithoutALeader(t *testing.T) {
 	t.Parallel()
 	server := answering(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "no leader", Now: time.Now(), Nodes: []operator.Node{

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/server/backup"
 )
 
-// hugeFile makes a sparse file of zeros.
+// hugeFile creates a sparse file with 300 MiB of zeros.
 func hugeFile(t *testing.T) *os.File {
 	file, err := os.Create(filepath.Join(t.TempDir(), "huge"))
 	require.NoError(t, err)
@@ -53,7 +53,8 @@ func TestOversizedInputIsRefused(t *testing.T) {
 	}
 }
 
-// A backup may have any size, so another file is refused by its first bytes.
+// A backup has no size limit, so a file that is not a backup must be rejected by its first bytes, without being read in
+// full.
 func TestAFileThatIsNoBackupIsNotRead(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// A backup lowers its priority only in a process of its own: the servers that other tests start here would otherwise be starved.
+// A backup lowers its CPU priority only if it runs as a separate process. Otherwise the servers that other tests start
+// from this process would inherit the priority, and be starved.
 func TestACommandInThisProcessKeepsItsPriority(t *testing.T) {
 	dir := t.TempDir()
 	store, err := replica.Open(replica.Config{Dir: filepath.Join(dir, "data")})

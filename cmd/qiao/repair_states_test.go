@@ -27,14 +27,16 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// stuckState is a way in which a transaction gets stuck. Those of AT are in TestAnOperatorEndsWhatHangs.
+// stuckState describes one way in which a transaction gets stuck. TestAnOperatorEndsWhatHangs covers the cases of AT.
 type stuckState struct {
 	name string
-	// serve starts the service. The result begins the transaction, and returns its XID.
+	// serve starts the service. The returned function begins the transaction, and returns its XID.
 	serve func(*repair) (begin func() string)
-	// broken is the call that fails, books the right ledger at the end, and shown a part of qiao tx show.
+	// broken is the name of the call that fails. books is the expected ledger at the end. shown is text that "qiao tx
+	// show" must print.
 	broken, books, shown string
-	// final: the error is unretryable. restarts: it can be repaired while its service is away.
+	// back means that the transaction rolls back. nested means that the saga calls a nested state machine. final means
+	// that the error is not retryable. restarts means that the transaction can be repaired while its service is down.
 	back, nested, final, restarts bool
 }
 
@@ -63,7 +65,7 @@ var stuckStates = []stuckState{
 	{name: "XA rollback", serve: (*repair).xa, back: true, broken: "Roll back", books: "Roll back"},
 }
 
-// repair is one walk through a stuckState.
+// repair holds the state of one test run, in which an operator repairs a stuckState.
 type repair struct {
 	*hanging
 	stuckState
@@ -93,7 +95,7 @@ func (r *repair) engine() *saga.Engine {
 	return e
 }
 
-// calls returns a step, or a phase of an action, that calls the provider.
+// calls returns a function that calls the provider. It serves as a saga step, or as a phase of a TCC action.
 func (r *repair) calls(name string) func(context.Context, string) error {
 	return func(ctx context.Context, _ string) error {
 		if r.back && strings.HasPrefix(name, "ship") {
@@ -163,7 +165,7 @@ func (r *repair) machine() func() string {
 		require.NoError(r.T, err)
 	}
 	charge := `"charge": {"Type": "SubStateMachine", "StateMachineName": "pay", "Input": [{"order": "$.[order]"}], "Next": "ship"},`
-	if !r.back { // a machine does not stop by itself when a nested one fails
+	if !r.back { // a state machine does not stop automatically when a nested machine fails
 		charge = strings.Replace(charge, `"ship"`, `"End"`, 1)
 	}
 	if r.nested {
@@ -239,7 +241,7 @@ func (r *repair) xa() func() string {
 	})
 }
 
-// prepared stands for a database with a prepared XA branch.
+// prepared is a fake database with a prepared XA branch.
 type prepared struct{ r *repair }
 
 func (p prepared) ID() string                      { return p.r.application }

@@ -16,14 +16,14 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// provider does the work of all calls, once for each idempotency key.
+// provider is a fake external service that records the work of all calls in a ledger, once for each idempotency key.
 type provider struct {
 	mu     sync.Mutex
 	ledger []string
 	booked map[string]bool
-	// broken is the call that fails, and key the one that it came with.
+	// broken is the name of the call that fails, and key is the idempotency key that this call was made with.
 	broken, key string
-	// gate holds the next broken call, which takes it and receives its outcome there.
+	// gate, if it is set, blocks the next failing call. That call takes the channel, and receives its result from it.
 	gate chan error
 }
 
@@ -58,7 +58,7 @@ func (p *provider) with(f func()) {
 	f()
 }
 
-// When the provider recovers.
+// These are the moments at which the provider can recover from its failure.
 const (
 	recoversNever     = "never"
 	recoversInFlight  = "in the call that is in flight at the stop"
@@ -67,14 +67,15 @@ const (
 	recoversByRestart = "by a start of the absent service, after the work by hand"
 )
 
-// The operator does what qiao tx show prints, but without the idempotency key, so that a second call would show in
-// the ledger.
+// The operator follows the advice of "qiao tx show", but does the work without the idempotency key. If the service
+// repeated the call, the ledger would therefore show the work twice.
 func TestFollowingTheAdviceKeepsTheBooks(t *testing.T) {
 	t.Parallel()
 	server := startServerProcess(t, t.TempDir())
 	var all sync.WaitGroup // the cases mostly wait for retries
 	defer all.Wait()
-	// With all cases at once, a busy machine keeps their calls in flight for longer than the coordinator waits.
+	// Limit the concurrency. If all cases ran at once, a busy machine would keep their calls in flight for longer than
+	// the coordinator waits.
 	slots := make(chan struct{}, 8)
 	for i, state := range stuckStates {
 		for j, moment := range []string{recoversNever, recoversInFlight, recoversAfterStop, recoversAfterHand, recoversByRestart} {
@@ -151,7 +152,7 @@ func (r *repair) workByHand(d *operator.Details) *operator.Offer {
 	offer := offered(d, operator.Resolve)
 	require.NotNil(r.T, offer, "%+v", d)
 	key := "by hand"
-	if w := offer.Work; w == nil { // XA: a branch ends once, whoever ends it
+	if w := offer.Work; w == nil { // XA needs no key, because a prepared branch can be ended only once
 		require.Contains(r.T, offer.Consequence, r.broken+" the prepared branch")
 		key = ""
 	} else {
@@ -191,7 +192,7 @@ func (r *repair) await(until func(*operator.Details) bool) operator.Details {
 	for deadline := time.Now().Add(serverPatience); ; time.Sleep(100 * time.Millisecond) {
 		d, err := api.Transaction(r.Context(), r.xid)
 		require.NoError(r.T, err)
-		if !strings.Contains(d.Advice, "cannot confirm") && until(&d) { // a stalled client misses an inquiry
+		if !strings.Contains(d.Advice, "cannot confirm") && until(&d) { // the advice says "cannot confirm" if a stalled client has missed an inquiry
 			return d
 		}
 		require.True(r.T, time.Now().Before(deadline), "%+v", d)
@@ -205,7 +206,7 @@ func offered(d *operator.Details, kind operator.Kind) *operator.Offer {
 	return nil
 }
 
-// typed returns the arguments of an offered command, with its blanks filled in.
+// offerArguments returns the arguments of an offered command, with its placeholders filled in.
 func typed(o *operator.Offer, result string) []string {
 	blanks := strings.NewReplacer("--reason '…'", "--reason=incident", "--result '…'", "--result="+result)
 	return strings.Fields(blanks.Replace(o.Command) + " --wait=0s")[1:]

@@ -83,6 +83,7 @@ type sagaProblem struct {
 	Text   string `json:"text"`
 }
 
+// toSagaProblems converts problems for a report. The result is never nil, so that JSON shows an empty list as [].
 func sagaProblems(from []statelang.Problem) []sagaProblem {
 	all := []sagaProblem{}
 	for _, p := range from {

@@ -21,7 +21,7 @@ import (
 
 const aYear = 365 * 24 * time.Hour
 
-// beginSaga returns the XID of a saga that a client with the codec has begun at a server.
+// beginSaga begins a saga at a server, from a client that uses the given codec, and returns the saga's XID.
 func beginSaga(t *testing.T, at *serverProcess, codec string, timeout time.Duration) string {
 	t.Helper()
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{at.address}, ApplicationID: "shop", Codec: codec})
@@ -105,7 +105,7 @@ func TestALongTimeoutIsCopied(t *testing.T) {
 			require.NoError(t, err)
 			server := startServerProcess(t, t.TempDir(), place.flags...)
 			begun := beginSaga(t, server, "seata", 2*aYear)
-			server.signal(syscall.SIGTERM) // the last node on Redis leaves everything in Seata's form
+			server.signal(syscall.SIGTERM) // the last node to stop leaves all data in Redis in Seata's format
 			require.Equal(t, 0, server.exitCode(), "%s", server.stderr)
 			server = startServerProcess(t, t.TempDir(), place.flags...)
 			require.Equal(t, aYear, timeoutOf(t, server, copied))

@@ -126,6 +126,8 @@ func (d *sagaDatabase) withLog(use func(sagalog.Config) error) error {
 	return errors.Join(err, db.Close())
 }
 
+// readSagaList reads up to limit sagas that match the filter. With --unread-signals, it also reads up to limit early
+// signals, which are the signals that wait for their saga to start.
 func readSagaList(ctx context.Context, cfg sagalog.Config, filter sagalog.Filter, limit int) (*sagaList, error) {
 	list := &sagaList{Sagas: []sagalog.Summary{}}
 	for s, err := range sagalog.List(ctx, cfg, filter) {

@@ -26,14 +26,14 @@ import (
 // controlText has characters that would clear a terminal or break a table.
 const controlText = "\x1b[2J\t\n\u009b"
 
-// sagaShop is a service with a saga log. The input of its saga selects how that ends.
+// sagaShop is a service with a saga log. The input of its saga selects how the saga ends.
 type sagaShop struct {
 	t           *testing.T
 	driver, dsn string
 	db          *sql.DB
 	engine      *saga.Engine
 	order       *saga.Flow[string, string]
-	// The undo of a "slow undo" saga sends to undoBegan, and then fails when undoMayEnd is closed.
+	// The compensation of a "slow undo" saga sends on undoBegan, waits until undoMayEnd is closed, and then fails.
 	undoBegan, undoMayEnd chan struct{}
 }
 
@@ -202,7 +202,7 @@ func TestSagaStop(t *testing.T) {
 		assert.ErrorContains(t, err, "an attempt is still in progress after 2s")
 		assert.Equal(t, "waiting up to 2s for the attempt that is in progress\n", progress)
 
-		// The attempt ends only after the command has said that it waits.
+		// The attempt ends only after the command has printed that it is waiting.
 		result, err := stopSagaRetries(t.Context(), sagalog.Config{DB: s.db}, slow, time.Minute, closeOnWrite(s.undoMayEnd))
 		require.NoError(t, err)
 		assert.Equal(t, &sagaStopResult{ID: slow, Stopped: true, State: sagalog.StateUndoFailed}, result)

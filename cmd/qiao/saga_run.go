@@ -68,6 +68,7 @@ The exit code is 0 if the saga succeeded (status SU, nothing undone).`,
 	return cmd
 }
 
+// run defines the state machines in files on a new saga engine, runs one saga, and prints its result.
 func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 	ctx := cmd.Context()
 	services, err := f.invoker()
@@ -78,6 +79,8 @@ func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 	if err != nil {
 		return err
 	}
+
+	// The same invoker serves every service type that the machines use.
 	var machines []*statelang.Machine
 	types := map[string]saga.Invoker{"": services, "SpringBean": services}
 	for _, name := range files {
@@ -90,6 +93,7 @@ func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 			types[s.ServiceType] = services
 		}
 	}
+
 	store, done, err := f.store(ctx)
 	if err != nil {
 		return err
@@ -102,6 +106,7 @@ func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 	defer func() {
 		err = errors.Join(err, e.Close(ctx))
 	}()
+
 	for i, m := range machines {
 		if _, err := e.Define(ctx, []byte(m.Content)); err != nil {
 			return fmt.Errorf("%s: %w", files[i], err)
@@ -175,6 +180,7 @@ type sagaOutput struct {
 	States       []sagaState    `json:"states"`
 }
 
+// sagaStateOutput describes one executed state in sagaOutput.
 type sagaState struct {
 	ID             string         `json:"id"`
 	Name           string         `json:"name"`
@@ -188,6 +194,7 @@ type sagaState struct {
 	Failure        string         `json:"failure,omitempty"`
 }
 
+// printSaga prints the saga and its executed states, as JSON or as text.
 func (f *sagaRunFlags) show(out io.Writer, s *saga.Saga) error {
 	o := sagaOutput{ID: s.ID, Machine: s.Machine, Status: s.Status, Compensation: s.Compensation, Variables: s.Variables, States: []sagaState{}}
 	if s.Failure != nil {
@@ -241,6 +248,7 @@ func jsonObject(flag, text string) (map[string]any, error) {
 	return m, err
 }
 
+// parseJSONValue parses text, the value of the named flag, as a single JSON value. Numbers become json.Number.
 func jsonValue(flag, text string) (v any, err error) {
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
@@ -258,11 +266,11 @@ func jsonValue(flag, text string) (v any, err error) {
 // other call returns its first input.
 type stubServices struct {
 	http *httpservice.Invoker
-	// remote maps a service name to its URL.
+	// urls maps a service name to its URL.
 	remote map[string]string
-	// answers maps "service.method" to its stubbed result.
+	// results maps "service.method" to its stubbed result.
 	answers map[string]any
-	// mu guards the counters in fails.
+	// mu guards the counters in failures.
 	mu    sync.Mutex
 	fails map[string]*stubFailure
 }
@@ -273,6 +281,7 @@ type stubFailure struct {
 	left  int // calls still to fail; negative means all
 }
 
+// newInvoker builds the stub services from the flags --service, --stub and --fail.
 func (f *sagaRunFlags) invoker() (*stubServices, error) {
 	s := &stubServices{remote: map[string]string{}, answers: map[string]any{}, fails: map[string]*stubFailure{}}
 	for _, flag := range f.services {
@@ -323,6 +332,7 @@ func (s *stubServices) Invoke(ctx context.Context, r saga.Request) (any, error) 
 		failure.left--
 	}
 	s.mu.Unlock()
+
 	if fails {
 		return nil, &saga.Exception{Class: failure.class, Message: "as --fail says"}
 	}

@@ -78,6 +78,7 @@ func stopSagaRetries(ctx context.Context, cfg sagalog.Config, id string, timeout
 	if _, err := readSagaState(ctx, cfg, id, timeout); err != nil {
 		return nil, err
 	}
+
 	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var notifier sync.WaitGroup
@@ -101,6 +102,7 @@ func stopSagaRetries(ctx context.Context, cfg sagalog.Config, id string, timeout
 	case err != nil:
 		return nil, err
 	}
+
 	state, err := readSagaState(ctx, cfg, id, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("saga %s has no retries now, but its state cannot be read: %w", id, err)

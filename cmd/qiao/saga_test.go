@@ -82,7 +82,7 @@ func TestSagaRun(t *testing.T) {
 	require.NoError(t, err)
 	assert.Contains(t, string(picture), "UN, undone SU NoMoney")
 
-	// The picture of the same instance, from its log.
+	// Drawing the same instance from its log must give the same picture.
 	id := out[strings.LastIndex(out, "order ")+len("order "):]
 	id = id[:strings.IndexByte(id, ':')]
 	drawn, err := runSaga("graph", "--instance", id, "--driver", "sqlite", "--dsn", log)
@@ -94,7 +94,7 @@ func TestSagaRun(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestSagaRunCallsServices over HTTP; a failure that is counted ends.
+// With --service, "qiao saga run" calls a service over HTTP.
 func TestSagaRunCallsServices(t *testing.T) {
 	t.Parallel()
 	var paths []string

@@ -100,7 +100,7 @@ for TLS, stores, registries, accounts, limits and timeouts.
 `)
 }
 
-// addSettings adds a flag for each server setting, and the --config flag, whose value is stored in file.
+// addSettingFlags adds a flag for each server setting, and the --config flag, whose value is stored in file.
 func addSettings(flags *pflag.FlagSet, file *string) {
 	flags.SortFlags = false
 	defaults := config.Default()

@@ -33,7 +33,7 @@ type noLog struct{}
 
 func (noLog) Printf(string, ...any) {}
 
-// javaSettings returns what writes settings as Java's script zk-config.sh does.
+// javaSettings returns a function that writes a setting to ZooKeeper, in the same way as Seata's script zk-config.sh.
 func javaSettings(t *testing.T, server string) func(key, value string) {
 	c, _, err := zk.Connect([]string{server}, time.Minute, zk.WithLogger(noLog{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
@@ -49,8 +49,8 @@ func javaSettings(t *testing.T, server string) func(key, value string) {
 	}
 }
 
-// TestServersAndClientsFollowSettingsInZooKeeper: a team has its settings and its registry there. While all run, a limit
-// of the servers changes, and the cluster of the clients.
+// ZooKeeper holds both the settings and the service registry. While the servers and clients run, the test changes a
+// limit of the servers, and the cluster that the clients use. Both changes must take effect.
 func TestServersAndClientsFollowSettingsInZooKeeper(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	z := testenv.ZooKeeper(t)
@@ -103,7 +103,7 @@ func TestServersAndClientsFollowSettingsInZooKeeper(t *testing.T) {
 	require.Eventually(t, func() bool { return branches() == 3 }, serverPatience, 20*time.Millisecond)
 	require.Eventually(t, func() bool { return home() == west.address }, serverPatience, 5*time.Millisecond)
 
-	// What it had last is enough for a start.
+	// The server must be able to start with its cached settings while ZooKeeper is down.
 	east.signal(syscall.SIGTERM)
 	require.Equal(t, 0, east.exitCode(), "%s", east.stderr)
 	require.Contains(t, east.stderr.String(), `msg="a setting has changed" setting=max-branches old=2 new=3`)
@@ -115,7 +115,7 @@ func TestServersAndClientsFollowSettingsInZooKeeper(t *testing.T) {
 	require.Equal(t, west.address, home(), "clients go on, too")
 }
 
-// TestServerHasSettingsFromApollo, which takes an application, a cluster, a namespace and an access key.
+// A server reads its settings from Apollo, with an application, a cluster, a namespace and an access key.
 func TestServerHasSettingsFromApollo(t *testing.T) {
 	apollo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/configs/shop/east/seata" || !strings.HasPrefix(r.Header.Get("Authorization"), "Apollo shop:") {
@@ -145,7 +145,7 @@ func TestServerHasSettingsFromApollo(t *testing.T) {
 	require.ErrorContains(t, err, "the secret of the access key of shop is missing or wrong")
 }
 
-// TestTheCentreRefusesAConnectionWithoutTLS: its address hangs up, as a port for TLS does.
+// The fake configuration centre closes every connection, as a TLS port does when a client connects without TLS.
 func TestTheCentreRefusesAConnectionWithoutTLS(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

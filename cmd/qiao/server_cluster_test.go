@@ -18,14 +18,14 @@ import (
 	"github.com/qiao-tx/qiao/server/daemon"
 )
 
-// clusterProcesses are three servers of one cluster.
+// clusterProcesses manages the three server processes of one cluster.
 type clusterProcesses struct {
 	t     *testing.T
 	names []string
-	nodes string
-	more  []string // flags for all
-	data  map[string]string
-	all   map[string]*serverProcess
+	nodes string                    // the value of --cluster-nodes
+	more  []string                  // additional flags for every node
+	data  map[string]string         // the data directory of each node, by name
+	all   map[string]*serverProcess // the running servers, by name
 }
 
 func startCluster(t *testing.T) *clusterProcesses {
@@ -58,7 +58,7 @@ func (c *clusterProcesses) start(name string) {
 	c.all[name] = startServerProcess(c.t, c.data[name], c.flags(name)...)
 }
 
-// flags are what a node's server is started with, but for its data directory.
+// flags returns the flags for a node's server, except for its data directory.
 func (c *clusterProcesses) flags(name string) []string {
 	address := ""
 	for _, n := range strings.Split(c.nodes, ",") {
@@ -71,7 +71,7 @@ func (c *clusterProcesses) flags(name string) []string {
 	}, testenv.SteadyLeader, c.more)
 }
 
-// stopAll stops the servers that run, one after the other.
+// stopAll stops the running servers, one after another.
 func (c *clusterProcesses) stopAll() {
 	c.t.Helper()
 	for name, p := range c.all {
@@ -81,7 +81,8 @@ func (c *clusterProcesses) stopAll() {
 	}
 }
 
-// leader waits until a node says that it leads, and returns its name and the others'.
+// leader waits until a node reports that it is the leader. It returns the name of that node, and the names of the other
+// nodes.
 func (c *clusterProcesses) leader() (leads string, others []string) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
@@ -104,7 +105,7 @@ func (c *clusterProcesses) leader() (leads string, others []string) {
 	return leads, others
 }
 
-// level waits until all nodes have what the leader has.
+// awaitCaughtUp waits until every follower has applied all log entries that the leader has applied.
 func (c *clusterProcesses) level() {
 	c.t.Helper()
 	leads, others := c.leader()
@@ -114,9 +115,9 @@ func (c *clusterProcesses) level() {
 	}
 }
 
-// orderFor waits until one of two clients is asked about a branch: who has shown that it has a database may be asked for
-// another one. It carries out the other orders, which are repeated ones: a new leader asks again, as does one that has waited
-// too long for an answer.
+// orderFor waits until one of two clients receives a phase-two request for the branch. Either client may receive it,
+// because any client that has registered the database can stand in for another. orderFor carries out the requests for
+// other branches. These are repetitions, sent by a new leader or by a leader that has waited too long for a response.
 func orderFor(branch int64, one, two *serverClient) (asked *serverClient, order rpc.Request) {
 	one.t.Helper()
 	for {
@@ -143,11 +144,11 @@ func orderFor(branch int64, one, two *serverClient) (asked *serverClient, order 
 	}
 }
 
-// Any node serves: it has the leader decide, and passes the leader's orders on. When
-// the leader is killed another goes on with all that was acknowledged.
+// Any node serves clients: it forwards their requests to the leader, and relays the leader's phase-two requests. If the
+// leader is killed, a new leader continues with all acknowledged changes.
 func TestClusterServesOverAnyNode(t *testing.T) {
 	c := newCluster(t)
-	c.more = []string{"--answer-timeout", "20s"} // a repeated order would go to a client that the test does not read
+	c.more = []string{"--answer-timeout", "20s"} // a repeated phase-two request would go to a client that the test does not read
 	c.startAll()
 	leads, others := c.leader()
 	one := c.all[others[0]].client(testDatabase)
@@ -178,11 +179,11 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	require.Equal(t, protocol.ResultSuccess, branch.Code)
 	two.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: rolling}}, serverPatience, func(protocol.Message, error) {})
 	orderFor(branch.BranchID, one, two)
-	c.all[leads].kill() // it has no answer yet
+	c.all[leads].kill() // the leader has not received a response yet
 	delete(c.all, leads)
 
 	ordered := func() bool { return len(one.orders)+len(two.orders) > 0 }
-	for ordered() || two.status(rolling) != protocol.StatusRollbacked { // the next leader asks again, and the last one may have, too
+	for ordered() || two.status(rolling) != protocol.StatusRollbacked { // the new leader repeats the request, and the old leader may have too
 		asked, order := orderFor(branch.BranchID, one, two)
 		asked.rollBack(order)
 		require.Eventually(t, func() bool { return ordered() || two.status(rolling) == protocol.StatusRollbacked }, serverPatience, 5*time.Millisecond)
@@ -199,11 +200,11 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	asked.carryOut(order)
 	c.start(leads)
 	back := c.all[leads].client(testDatabase)
-	ended := func() bool { return back.status(open) == protocol.StatusCommitted } // the branch's answer may be on its way
+	ended := func() bool { return back.status(open) == protocol.StatusCommitted } // the branch's response may still be in flight
 	require.Eventually(t, ended, serverPatience, 5*time.Millisecond)
 }
 
-// Seata's naming server tells a node of its choice which groups the cluster serves.
+// Seata's naming server may send the cluster's transaction groups to any node.
 func TestAnyNodeTakesTransactionGroups(t *testing.T) {
 	c := startCluster(t)
 	_, others := c.leader()
@@ -218,7 +219,7 @@ func TestAnyNodeTakesTransactionGroups(t *testing.T) {
 	require.NotContains(t, body, "stock")
 }
 
-// A leader that is stopped passes the lead on; who asked it is answered.
+// A leader that is stopped transfers its leadership to another node, which still knows the open transactions.
 func TestClusterLeaderStops(t *testing.T) {
 	c := startCluster(t)
 	for began := time.Now(); ; {
@@ -235,12 +236,12 @@ func TestClusterLeaderStops(t *testing.T) {
 			return
 		}
 		require.Less(t, time.Since(began), serverPatience, "%s", log)
-		c.start(leads) // again: on a busy machine the next leader may need longer than a stopping one waits
+		c.start(leads) // try again: on a busy machine, the transfer may take longer than a stopping leader waits
 	}
 }
 
-// A follower that is stopped does not wait for a resource manager that answers no order:
-// who asked for the commit hears that it is decided.
+// A stopping follower does not wait for a resource manager that never responds to its phase-two request. The client
+// that requested the commit is told that the commit is decided.
 func TestClusterFollowerStops(t *testing.T) {
 	c := newCluster(t)
 	for _, name := range c.names {
@@ -254,14 +255,15 @@ func TestClusterFollowerStops(t *testing.T) {
 	require.Equal(t, protocol.ResultSuccess, branch.Code, branch.Message)
 	decided := make(chan protocol.Message, 1)
 	service.conn.Go(&protocol.GlobalCommit{Global: protocol.Global{XID: x}}, serverPatience, func(m protocol.Message, _ error) { decided <- m })
-	service.order() // and no answer
+	service.order() // receive the phase-two request, but do not respond
 	follower.signal(syscall.SIGTERM)
 	require.Equal(t, &protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: protocol.StatusCommitting}, <-decided)
 	require.Equal(t, 0, follower.exitCode(), "%s", follower.stderr)
 	require.NotContains(t, follower.stderr.String(), "although requests are under way")
 	delete(c.all, others[0])
 
-	// The service of a node that is away may still be carrying its order out, so its branch must not be forgotten.
+	// A service that was connected to the stopped node may still be executing its phase-two request, so resolving its
+	// branch must be refused.
 	operator := &person{t: t, home: t.TempDir()}
 	for out, began := "", time.Now(); !strings.Contains(out, "with all nodes of the coordinator running"); {
 		var resolved bool
@@ -271,7 +273,8 @@ func TestClusterFollowerStops(t *testing.T) {
 	}
 }
 
-// What would make two nodes of one, or one of two, is refused with the reason.
+// A server refuses, with the reason, any configuration that would give one node two identities, or two nodes the same
+// identity.
 func TestClusterMistakesAreNamed(t *testing.T) {
 	data := t.TempDir()
 	const nodes = "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3"

@@ -26,8 +26,8 @@ func fromSecurityPage(t *testing.T, expression string) string {
 	return found[1]
 }
 
-// The examples of docs/security.md admit the programs that they name, and a secret is replaced
-// while these are connected.
+// The examples in docs/security.md must admit the programs that they name. A secret can be replaced while those
+// programs are connected.
 func TestProgramsPresentCredentials(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -38,7 +38,7 @@ func TestProgramsPresentCredentials(t *testing.T) {
 		require.NoError(t, err, line)
 	}
 	example := strings.ReplaceAll(fromSecurityPage(t, "(?s)```yaml\n(.*?)```"), "${BILLING_SECRET_KEY}", "secret")
-	write := func(name, text string) { // whole, as a secret manager does
+	write := func(name, text string) { // replaces the file atomically, as a secret manager does
 		require.NoError(t, os.WriteFile(file(name+".new"), []byte(text), 0o600))
 		require.NoError(t, os.Rename(file(name+".new"), file(name)))
 	}
@@ -54,7 +54,7 @@ func TestProgramsPresentCredentials(t *testing.T) {
 	require.True(t, roots.AppendCertsFromPEM(authority))
 	open := func(application string, certificate []tls.Certificate, token func() (string, error)) (*client.Client, error) {
 		return client.Open(t.Context(), client.Config{
-			Addresses: []string{server.address}, ApplicationID: application, TMTimeout: 24 * time.Hour, // which no refusal waits for
+			Addresses: []string{server.address}, ApplicationID: application, TMTimeout: 24 * time.Hour, // a refusal must not wait for this timeout
 			TLS: &tls.Config{RootCAs: roots, Certificates: certificate}, Token: token,
 		})
 	}
@@ -69,7 +69,7 @@ func TestProgramsPresentCredentials(t *testing.T) {
 	require.ErrorContains(t, err, "it presents no credentials")
 	_, err = open("shop", nil, client.TokenFile(file("absent")))
 	require.ErrorContains(t, err, "no such file")
-	byCertificate, err := open("shop", []tls.Certificate{own}, nil) // who comes without credentials is admitted beside it
+	byCertificate, err := open("shop", []tls.Certificate{own}, nil) // the certificate is enough, without a token
 	require.NoError(t, err)
 	require.NoError(t, byCertificate.Close(t.Context()))
 
@@ -79,7 +79,7 @@ func TestProgramsPresentCredentials(t *testing.T) {
 	const next = "the-secret-that-comes-next"
 	write("token", next)
 	write("credentials.yaml", strings.ReplaceAll(example, token, next))
-	require.Eventually(t, func() bool { // once the server has read it, the client comes back with the new one
+	require.Eventually(t, func() bool { // once the server has read the file, it refuses the old token, and the client reconnects with the new token
 		c, err := open("shop", nil, func() (string, error) { return token, nil })
 		if err == nil {
 			require.NoError(t, c.Close(t.Context()))

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Somebody has made nonsense of one transaction in the store. A server starts and serves all
-// others; that one waits with its locks, and goes on by itself when its record is corrected.
+// The record of one transaction in the store is corrupted. The server must start, and serve all other transactions. The
+// damaged transaction keeps its locks, and continues automatically once its record is corrected.
 func TestADamagedTransactionHoldsUpItselfOnly(t *testing.T) {
 	t.Parallel()
 	t.Run("MariaDB", func(t *testing.T) {

@@ -30,8 +30,8 @@ func (p *serverProcess) get(path string) (code int, body string) {
 
 const groupAnswer = `{"code":"200","message":"success","success":true}`
 
-// The clusters of transaction groups, as Seata's naming server sets them, are there
-// after a kill, whatever the store.
+// Seata's naming server maps transaction groups to clusters. With every kind of store, that mapping must survive a kill
+// of the server.
 func TestServerKeepsTransactionGroups(t *testing.T) {
 	t.Parallel()
 	for name, flags := range map[string]func(t *testing.T) []string{
@@ -76,7 +76,7 @@ func TestServerKeepsTransactionGroups(t *testing.T) {
 	}
 }
 
-// In a database the groups are in Seata's own table, as a Java coordinator writes them.
+// In a database, the transaction groups are stored in Seata's own table, in the format that a Java coordinator writes.
 func TestServerReadsTheGroupsOfAJavaCoordinator(t *testing.T) {
 	t.Parallel()
 	dsn := testenv.MariaDB(t)
@@ -94,7 +94,7 @@ func TestServerReadsTheGroupsOfAJavaCoordinator(t *testing.T) {
 	require.Zero(t, left)
 }
 
-// In Redis the groups are under Seata's own keys.
+// In Redis, the transaction groups are stored under Seata's own keys.
 func TestServerReadsTheGroupsOfAJavaCoordinatorOnRedis(t *testing.T) {
 	t.Parallel()
 	flags, server := onRedis(t)
@@ -108,7 +108,8 @@ func TestServerReadsTheGroupsOfAJavaCoordinatorOnRedis(t *testing.T) {
 	require.Equal(t, ":1\r\n", server.Do(t, "HLEN SEATA_NAMINGSERVER_NAMESPACE_public"))
 }
 
-// Seata's naming server learns which groups are mapped to the server's cluster, also later.
+// The server reports to Seata's naming server which groups are mapped to its cluster, including groups that are added
+// later.
 func TestServerTellsTheNamingServerItsGroups(t *testing.T) {
 	t.Parallel()
 	told := make(chan string, 1)
@@ -121,7 +122,7 @@ func TestServerTellsTheNamingServerItsGroups(t *testing.T) {
 			if json.NewDecoder(r.Body).Decode(&node) == nil {
 				select {
 				case told <- r.FormValue("clusterName") + ":" + strings.Join(slices.Sorted(maps.Keys(node.Metadata.VGroup)), ","):
-				default: // the server says it again
+				default: // the server will repeat its registration
 				}
 			}
 			answer = `{"code":"200","message":"node has registered successfully!","success":true}`

@@ -17,16 +17,16 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// nodeProcess is a server on a shared database that the others reach by way of a
-// relay, the address of which it advertises.
+// nodeProcess is a server that shares a database with other servers. It advertises the address of a relay, so the other
+// servers connect to it through that relay.
 type nodeProcess struct {
 	*serverProcess
 	relay *relay.Relay
 	flags []string
 }
 
-// startNodes starts two servers on one database. They try nothing again by time: what
-// they try again is so because something was heard.
+// startNodes starts two servers on one database. Their retry intervals are too long for a test, so any retry must have
+// been triggered by an event, such as a new connection.
 func startNodes(t *testing.T) (a, b *nodeProcess) {
 	t.Helper()
 	flags := append(onDatabase(t), "--retry-after", "1h", "--retry-max", "1h", "--answer-timeout", "10m")
@@ -39,14 +39,14 @@ func startNodes(t *testing.T) (a, b *nodeProcess) {
 	return a, b
 }
 
-// start starts the server, maybe again.
+// start starts or restarts the server.
 func (n *nodeProcess) start(t *testing.T) {
 	t.Helper()
 	n.serverProcess = startServerProcess(t, t.TempDir(), append(n.flags, "--advertise", n.relay.Address())...)
 	n.relay.LeadTo(n.address)
 }
 
-// linked waits until the server has a link to the other one, and that to it.
+// awaitLinked waits until the server and its peer have links in both directions.
 func (n *nodeProcess) linked(t *testing.T) {
 	t.Helper()
 	n.shows(t, "qiao_nodes_linked", 1)
@@ -76,8 +76,8 @@ func (c *serverClient) becomes(x string, s protocol.GlobalStatus) {
 	require.Eventually(c.t, func() bool { return c.status(x) == s }, serverPatience, 5*time.Millisecond, "%s does not become %v", x, s)
 }
 
-// A resource manager that is connected to one server gets the orders of another, at
-// once: over a link that is cut, after its server was killed, after it has moved.
+// A resource manager that is connected to one server immediately receives the phase-two requests of another server.
+// This must also work after the link was cut, after its server was killed, and after it has moved to the other server.
 func TestServersRelayOrders(t *testing.T) {
 	t.Parallel()
 	a, b := startNodes(t)
@@ -102,7 +102,7 @@ func TestServersRelayOrders(t *testing.T) {
 	require.EqualValues(t, 2, b.metric(t, "qiao_orders_relayed_total"))
 	require.EqualValues(t, 2, a.metric(t, "qiao_orders_carried_total"))
 
-	// The link from a to b breaks behind the answer, which the link carries.
+	// The link from a to b breaks while it carries the response, so the response is lost.
 	x, branch = open()
 	b.relay.Set(relay.Trap{Message: protocol.TypeBranchCommitResult, Nth: 1, Fate: relay.Lost})
 	onB.commit(x)
@@ -110,7 +110,7 @@ func TestServersRelayOrders(t *testing.T) {
 	require.Equal(t, branch, rm.commitBranch(), "it is asked for again")
 	onB.becomes(x, protocol.StatusCommitted)
 
-	// Nothing reaches b any more, and then it does again.
+	// b becomes unreachable, and then reachable again.
 	x, branch = open()
 	b.relay.LeadTo("127.0.0.1:1")
 	b.relay.HangUp()
@@ -148,7 +148,7 @@ func TestServersRelayOrders(t *testing.T) {
 	require.Equal(t, relayed, b.metric(t, "qiao_orders_relayed_total"), "the direct connection comes first")
 }
 
-// The SDK's resource manager on one server, its transaction manager on the other.
+// The SDK's resource manager is connected to one server, and its transaction manager to the other.
 func TestServersRelayOrdersToTheSDK(t *testing.T) {
 	t.Parallel()
 	a, b := startNodes(t)

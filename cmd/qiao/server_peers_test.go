@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Two servers share a store. An operator at one of them sees what hangs at the other, and ends it.
+// Two servers share a store. An operator who contacts one server can see and end a transaction that is stuck at the
+// other server.
 func TestAnOperatorAsksEitherServer(t *testing.T) {
 	t.Parallel()
 	for name, store := range map[string]func(*testing.T) []string{
@@ -39,8 +40,8 @@ func TestAnOperatorAsksEitherServer(t *testing.T) {
 	}
 }
 
-// colleagues are two servers, of which the operator asks the near one. All services are connected
-// to the far one.
+// peerServers holds two servers that share a store. The operator contacts the near server, and all services are
+// connected to the far server.
 type colleagues struct {
 	*testing.T
 	near, far   *serverProcess
@@ -50,7 +51,7 @@ type colleagues struct {
 	branch      int64
 }
 
-// seen waits until the near server's overview is as the function wants.
+// awaitOverview waits until the near server's overview satisfies a condition.
 func (c *colleagues) seen(otherwise string, enough func(operator.Overview) bool) {
 	c.Helper()
 	require.Eventually(c, func() bool {
@@ -60,7 +61,7 @@ func (c *colleagues) seen(otherwise string, enough func(operator.Overview) bool)
 	}, serverPatience, 20*time.Millisecond, otherwise)
 }
 
-// act carries out an action, whose outcome it sends.
+// act applies an action in the background. The returned channel receives its result.
 func (c *colleagues) act(at *operator.Client, kind operator.Kind) chan error {
 	done := make(chan error, 1)
 	go func() {
@@ -70,7 +71,7 @@ func (c *colleagues) act(at *operator.Client, kind operator.Kind) chan error {
 	return done
 }
 
-// hangs leaves a rollback at the far server that waits for a service.
+// createStuckRollback creates a transaction at the far server, whose rollback waits for a service.
 func (c *colleagues) hangs() {
 	c.shop = c.far.client("elsewhere")
 	stock := c.far.client(testDatabase)
@@ -80,7 +81,7 @@ func (c *colleagues) hangs() {
 	stock.conn.Close(nil)
 	c.hears(1)
 	done := c.act(c.there, operator.Rollback)
-	r := c.shop.order() // the other process of the application on this machine stands in
+	r := c.shop.order() // the application's other process on this machine receives the request instead
 	o := r.Message.(*protocol.BranchRollback)
 	require.NoError(c, c.shop.conn.Reply(r, &protocol.BranchRollbackResult{BranchOutcome: protocol.BranchOutcome{
 		TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID, Status: protocol.BranchPhaseTwoRollbackFailedRetryable,
@@ -88,7 +89,8 @@ func (c *colleagues) hangs() {
 	require.NoError(c, <-done)
 }
 
-// hears waits until the near server knows so many services of the far one.
+// awaitRemoteServices waits until the near server knows the given number of services that are connected to the far
+// server.
 func (c *colleagues) hears(services float64) {
 	c.Helper()
 	require.Eventually(c, func() bool {
@@ -99,7 +101,7 @@ func (c *colleagues) hears(services float64) {
 }
 
 func (c *colleagues) ends() {
-	require.EventuallyWithT(c, func(t *assert.CollectT) { // a list goes without the part of a server that is slow
+	require.EventuallyWithT(c, func(t *assert.CollectT) { // a list omits the transactions of a server that responds slowly
 		page, err := c.here.Transactions(c.Context(), operator.Filter{Stuck: true})
 		require.NoError(t, err)
 		require.Len(t, page.Items, 1, "the far server knows it")

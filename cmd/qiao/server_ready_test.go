@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/server/daemon"
 )
 
-// standing is what the node tells at /cluster.
+// standing returns the node's response at /cluster.
 func (p *serverProcess) standing() (s daemon.Standing) {
 	code, body := p.get("/cluster")
 	require.Equal(p.t, http.StatusOK, code)
@@ -27,9 +27,9 @@ func (p *serverProcess) awaitReady() {
 		serverPatience, 10*time.Millisecond, "%s", p.stderr)
 }
 
-// A node is ready when it has what was acknowledged before it came back, so that the next
-// one may be stopped. The first one comes back without its disk, and has a vote all the same when
-// it is ready: otherwise the cluster would have no majority without the second.
+// A restarted node reports that it is ready only when it has all changes that were acknowledged before its restart. The
+// next node may then be stopped. The first node restarts with an empty disk, and must still have its vote when it is
+// ready. Otherwise the cluster would lose its majority when the second node stops.
 func TestReadyTellsARollingRestartToGoOn(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

@@ -16,9 +16,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// A Java coordinator brings to its end what ours left in Redis when it was stopped, and
-// ours what that one left when it was killed. A transaction that was not handed over Java
-// refuses to touch, and ours goes on with it.
+// A Java coordinator finishes the transactions that Qiao left in Redis when it was stopped. Qiao in turn finishes the
+// transactions that the Java coordinator left when it was killed. Java refuses to touch a transaction that Qiao has not
+// handed over, and Qiao later continues that transaction.
 func TestAJavaCoordinatorTakesOverOnRedis(t *testing.T) {
 	t.Parallel()
 	flags, redis := onRedis(t)
@@ -31,7 +31,7 @@ func TestAJavaCoordinatorTakesOverOnRedis(t *testing.T) {
 	redis.Do(t, "COPY "+key+" kept")
 	ours.signal(os.Interrupt)
 	require.Zero(t, ours.exitCode(), "%s", ours.stderr)
-	redis.Do(t, "RENAME kept "+key) // as it is when all servers are killed
+	redis.Do(t, "RENAME kept "+key) // restore the state that remains if all servers are killed
 	redis.Do(t, "DEL SEATA_BRANCHES_"+crashed+" SEATA_GLOBAL_LOCK"+crashed)
 
 	host, port, err := net.SplitHostPort(redis.Addr())
@@ -71,8 +71,8 @@ func TestAJavaCoordinatorTakesOverOnRedis(t *testing.T) {
 	}
 }
 
-// threeLeft are transactions that a coordinator left: one that is open, one whose time
-// is over, and one that is decided.
+// threeLeft holds the XIDs of three transactions that a coordinator has left behind: one is open, one has timed out
+// (late), and one is decided. row is a part of the keys of their locked rows.
 type threeLeft struct{ row, open, late, decided string }
 
 func leaveThree(t *testing.T, c *serverClient, row string) (left threeLeft) {
@@ -86,12 +86,12 @@ func leaveThree(t *testing.T, c *serverClient, row string) (left threeLeft) {
 	register(left.open, "stock:"+row+"3;orders:"+row)
 	register(left.decided, "stock:"+row+"5")
 	r := call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: left.decided}})
-	require.Equal(t, protocol.StatusCommitted, r.Status) // nobody answers the order
+	require.Equal(t, protocol.StatusCommitted, r.Status) // the phase-two request gets no response
 	left.late, _ = c.late(10*time.Second, "stock:"+row+"4")
 	return left
 }
 
-// finishThree has another coordinator finish them.
+// finishThree makes another coordinator finish the transactions that leaveThree has left.
 func finishThree(t *testing.T, c *serverClient, left threeLeft) {
 	t.Helper()
 	other := c.begin(longAfter)

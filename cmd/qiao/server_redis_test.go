@@ -10,22 +10,22 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// onRedis starts a Redis, and returns the flags of a server on it.
+// onRedis starts a Redis server, and returns the flags for a coordinator that uses it.
 func onRedis(t *testing.T) ([]string, *testenv.RedisServer) {
 	t.Helper()
 	server := testenv.Redis(t)
 	return server.StoreFlags(), server
 }
 
-// Two servers on one Redis: either takes any transaction on, and what one leaves when it
-// is killed the other brings to its end.
+// Two servers share one Redis. Either server can handle any transaction, and if one is killed, the other finishes its
+// transactions.
 func TestServersShareARedis(t *testing.T) {
 	t.Parallel()
 	flags, _ := onRedis(t)
 	testServersShareAStore(t, flags)
 }
 
-// testServersShareAStore runs the story of two servers, with the flags of their store.
+// testServersShareAStore runs the scenario of two servers that share the store that flags selects.
 func testServersShareAStore(t *testing.T, flags []string) {
 	t.Helper()
 	one := startServerProcess(t, t.TempDir(), append(flags, "--advertise", "one.test:8091")...)

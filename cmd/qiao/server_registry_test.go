@@ -27,7 +27,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// startListedServer starts a server that lists itself in etcd.
+// startListedServer starts a server that registers itself in etcd.
 func startListedServer(t *testing.T, e *testenv.EtcdServer, more ...string) *serverProcess {
 	t.Helper()
 	return startServerProcess(t, t.TempDir(), append([]string{
@@ -58,7 +58,7 @@ func TestServerLeavesTheListBeforeItStops(t *testing.T) {
 	e := testenv.Etcd(t)
 	r := etcdRegistry(t, e)
 	p := startListedServer(t, e, "--registry-wait", "5m", "--registry-leave-wait", "1h", "--drain-timeout", "2h",
-		"--registry-etcd3-lease-ttl", "1m") // only the server ends its listing
+		"--registry-etcd3-lease-ttl", "1m") // a long lease, so that only the server itself can remove its entry
 	awaitListing(t, r, p.address)
 	c := p.client(testDatabase)
 	p.signal(syscall.SIGTERM)
@@ -70,8 +70,8 @@ func TestServerLeavesTheListBeforeItStops(t *testing.T) {
 	require.Contains(t, p.stderr.String(), "no longer listed in the registry")
 }
 
-// TestClientsFollowServersInEtcd: nothing fails while a server comes and another
-// leaves; one that is killed costs its own transactions until its lease ends.
+// No transaction fails while one server joins and another leaves. If a server is killed, only the transactions sent to
+// it fail, until its lease expires.
 func TestClientsFollowServersInEtcd(t *testing.T) {
 	t.Parallel()
 	e := testenv.Etcd(t)
@@ -114,7 +114,7 @@ func TestClientsFollowServersInEtcd(t *testing.T) {
 	}
 	awaitListing(t, r, coming.address)
 
-	// Clients live on with what they know when etcd is away.
+	// While etcd is down, clients continue with the addresses that they already know.
 	e.Kill()
 	for range 20 {
 		home()
@@ -157,8 +157,8 @@ func TestServerStartsWithoutItsRegistry(t *testing.T) {
 	}
 }
 
-// TestServerIsConfiguredToNeedItsRegistry, and what is wrong with its settings is
-// said in one line.
+// A server that is configured to require its registry does not start without it. Each mistake in the registry settings
+// is reported in one line.
 func TestServerIsConfiguredToNeedItsRegistry(t *testing.T) {
 	t.Parallel()
 	away := testenv.ReserveEtcd(t).Endpoint()

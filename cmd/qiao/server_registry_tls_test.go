@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/server/daemon"
 )
 
-// Registries that speak only TLS, with clients that present a certificate. What keeps a server out is told
-// with the setting to change.
+// The registries accept only TLS connections with a client certificate. If a server cannot connect, its error names the
+// setting to change.
 func TestRegistriesWithTLS(t *testing.T) {
 	t.Parallel()
 	a := testenv.NewAuthority(t)
@@ -45,7 +45,7 @@ func TestRegistriesWithTLS(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			flags := map[string]string{"registry-type": kind, "registry-" + kind + "-server-addr": start(t)}
-			if kind != "etcd3" { // which has https:// in its address
+			if kind != "etcd3" { // for etcd, https:// in the address enables TLS
 				flags["registry-"+kind+"-tls"] = "true"
 			}
 			open := func(ca, own string) daemon.Registry {

@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A server follows its file: what can change at once does, and a mistake is told before the next start meets it.
+// A server watches its configuration file. It applies the settings that can change at run time, and reports a mistake
+// immediately, before the next start would fail on it.
 func TestAServerFollowsItsFile(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "qiao.yaml")
@@ -44,7 +45,7 @@ func TestAServerFollowsItsFile(t *testing.T) {
 	require.Contains(t, server.stderr.String(), "did you mean \\\"log.level\\\"?")
 }
 
-// On the server's machine its settings are all that doctor needs to know.
+// On the server's machine, the configuration file is all that the doctor needs to find the server.
 func TestDoctorAsksTheServerOfAFile(t *testing.T) {
 	t.Parallel()
 	dir, address := t.TempDir(), testenv.FreeAddress(t)
@@ -55,6 +56,6 @@ func TestDoctorAsksTheServerOfAFile(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil, "listen: %s\ndisk-reserve-mib: 0\ntls: {cert-file: %s, key-file: %s}\n",
 		address, authority.Path("server.crt"), authority.Path("server.key")), 0o600))
 	startServerProcess(t, t.TempDir(), "--config", file, "--listen", address, "--advertise", address)
-	out, _ := command("doctor", "--config", file) // variables of the tests, whose names begin as those of settings, are problems
+	out, _ := command("doctor", "--config", file) // may fail, because the tests' QIAO_* variables are reported as unknown settings
 	require.Contains(t, out, "ok      server "+address+": ready")
 }

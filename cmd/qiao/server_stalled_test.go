@@ -17,7 +17,8 @@ import (
 
 const undeliverable = "an entry that reaches no follower"
 
-// lossyWriter fails at undeliverable, which ends its connection. Heartbeats pass on the next one.
+// lossyWriter fails if the data contains undeliverable, which closes its connection. Heartbeats still pass, on the next
+// connection.
 type lossyWriter struct{ io.Writer }
 
 func (w lossyWriter) Write(p []byte) (int, error) {
@@ -63,12 +64,13 @@ func TestALeaderThatCannotCommitStopsAtTheFirstSignal(t *testing.T) {
 	name, _ := c.leader()
 	leader := c.all[name]
 	client := leader.client(testDatabase)
-	// A follower that lacks fewer entries would be handed the leadership. A stall of the machine may end it, too.
+	// Build up a large backlog of entries. If a follower lacked fewer entries, the leader would transfer its leadership
+	// to it. The loop also ends if the node loses its leadership, for example because the machine stalls.
 	for s := leader.standing(); s.Leader == name && s.Last < s.Applied+1100; s = leader.standing() {
 		go func() {
 			_, _ = client.conn.Call(t.Context(), &protocol.GlobalBegin{Name: undeliverable, TimeoutMillis: 600_000}, nil)
 		}()
-		time.Sleep(time.Millisecond) // for an entry of its own
+		time.Sleep(time.Millisecond) // so that each begin gets a separate log entry
 	}
 	leader.signal(syscall.SIGTERM)
 	leader.exitCode()

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/server/config"
 )
 
-// The coordinator gets the embedded store as it is: no goroutine waits for what it reads.
+// The coordinator must get the embedded store without a wrapper, so that it reads synchronously and no goroutine has to
+// wait for a read.
 func TestTheEmbeddedStoreReadsAtOnce(t *testing.T) {
 	t.Parallel()
 	cfg := config.Default()
@@ -30,7 +31,7 @@ func TestAPasswordThatCanBeReadOnlyOnce(t *testing.T) {
 	t.Parallel()
 	server := testenv.Redis(t)
 	server.Do(t, "ACL SETUSER qiao on >secret ~* &* +@all")
-	server.Do(t, "ACL SETUSER default -@all") // as whom a connection without a password would work
+	server.Do(t, "ACL SETUSER default -@all") // a connection without a password would use the default user
 	pipe, writer, err := os.Pipe()
 	require.NoError(t, err)
 	defer pipe.Close()

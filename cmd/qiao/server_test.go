@@ -23,13 +23,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// serverPatience bounds every wait; it is met only when something is wrong.
+// serverPatience is the timeout of every wait. It expires only if something is wrong.
 const serverPatience = 2 * time.Minute
 
-// longAfter is a time-out that no test reaches, however slow the machine is.
+// longTimeout is a transaction timeout that no test reaches, even on a slow machine.
 const longAfter = 10 * time.Minute
 
-// serverProcess is a server in a process of its own.
+// serverProcess is a server that runs as a separate process.
 type serverProcess struct {
 	t       *testing.T
 	cmd     *exec.Cmd
@@ -38,7 +38,7 @@ type serverProcess struct {
 	exited  chan struct{}
 }
 
-// startServerProcess starts a server on the directory and waits until it serves.
+// startServerProcess starts a server on the data directory, with any additional flags, and waits until it serves.
 func startServerProcess(t *testing.T, data string, more ...string) *serverProcess {
 	t.Helper()
 	portFile := filepath.Join(t.TempDir(), "port")
@@ -75,10 +75,10 @@ func (p *serverProcess) hasExited() bool {
 	}
 }
 
-// kill ends the process as a power failure of its own would.
+// kill ends the process abruptly, as a crash would, and waits until it has exited.
 func (p *serverProcess) kill() {
 	if !p.hasExited() {
-		// It fails when the process has just ended.
+		// Kill fails if the process has just exited, which is harmless.
 		_ = p.cmd.Process.Kill()
 	}
 	<-p.exited
@@ -89,7 +89,7 @@ func (p *serverProcess) signal(s os.Signal) {
 	require.NoError(p.t, p.cmd.Process.Signal(s))
 }
 
-// exitCode waits for the end and returns the exit code.
+// exitCode waits until the process has exited, and returns its exit code.
 func (p *serverProcess) exitCode() int {
 	p.t.Helper()
 	select {
@@ -100,7 +100,7 @@ func (p *serverProcess) exitCode() int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// serverClient is a transaction and resource manager on one connection.
+// serverClient acts as both a transaction manager and a resource manager, on one connection.
 type serverClient struct {
 	t      *testing.T
 	conn   *rpc.Conn
@@ -147,8 +147,8 @@ func (c *serverClient) begin(timeout time.Duration) string {
 	}
 }
 
-// late begins a transaction that soon times out, with a branch that locks rows. On a busy machine the time-out may pass before the
-// branch is there: another transaction then has twice the time.
+// beginExpiring begins a transaction with a short timeout, and registers a branch that locks rows. On a busy machine,
+// the transaction may time out before the branch is registered. beginExpiring then tries again with twice the timeout.
 func (c *serverClient) late(timeout time.Duration, lockKey string) (x string, branch int64) {
 	c.t.Helper()
 	for ; ; timeout *= 2 {
@@ -182,7 +182,7 @@ func (c *serverClient) order() rpc.Request {
 	}
 }
 
-// commitBranch waits for an order to commit and carries it out.
+// commitBranch waits for a phase-two commit request, responds with success, and returns the branch's ID.
 func (c *serverClient) commitBranch() int64 {
 	c.t.Helper()
 	return c.carryOut(c.order())
@@ -197,7 +197,7 @@ func (c *serverClient) carryOut(r rpc.Request) int64 {
 	return o.BranchID
 }
 
-// rollbackBranch does the same for a rollback.
+// rollbackBranch is like commitBranch, but for a rollback request.
 func (c *serverClient) rollbackBranch() int64 {
 	c.t.Helper()
 	return c.rollBack(c.order())
@@ -212,7 +212,7 @@ func (c *serverClient) rollBack(r rpc.Request) int64 {
 	return o.BranchID
 }
 
-// awaitShutdown waits until the server begins nothing more, which is a moment after it has closed its port.
+// awaitShutdown waits until the server refuses new transactions, which happens shortly after it has closed its port.
 func (c *serverClient) awaitShutdown() {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
@@ -261,8 +261,7 @@ func TestServerCommitsATransaction(t *testing.T) {
 	require.Contains(t, p.stderr.String(), "stopped")
 }
 
-// What was acknowledged before kill -9 is there afterwards, and goes on without
-// anybody's help.
+// Every change that was acknowledged before kill -9 survives the restart, and the transactions continue automatically.
 func TestServerKilledKeepsTransactions(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
@@ -291,7 +290,8 @@ func TestServerKilledKeepsTransactions(t *testing.T) {
 	}, serverPatience, 5*time.Millisecond, "the rolled-back branch keeps its lock")
 }
 
-// A resource manager that answers nonsense is asked again, and the log names it.
+// If a resource manager sends an invalid response, the server repeats the request, and names that resource manager in
+// its log.
 func TestServerAsksAgainAfterNonsense(t *testing.T) {
 	t.Parallel()
 	p := startServerProcess(t, t.TempDir(), "--retry-after", "10ms")
@@ -314,7 +314,7 @@ func TestServerAsksAgainAfterNonsense(t *testing.T) {
 	require.Contains(t, p.stderr.String(), "client=app:"+c.conn.LocalAddr().String())
 }
 
-// A stopping server answers who waits; a second signal stops it at once.
+// A stopping server still responds to the requests in progress. A second signal stops it immediately.
 func TestServerDrains(t *testing.T) {
 	t.Parallel()
 	waitForCommit := func(t *testing.T) (*serverProcess, *serverClient, chan error) {
@@ -350,7 +350,7 @@ func TestServerDrains(t *testing.T) {
 	})
 	t.Run("a second signal does not wait", func(t *testing.T) {
 		p, c, answered := waitForCommit(t)
-		c.order() // and never answer
+		c.order() // receive the phase-two request, but never respond
 		p.signal(syscall.SIGTERM)
 		c.awaitShutdown()
 		p.signal(syscall.SIGTERM)
@@ -359,7 +359,7 @@ func TestServerDrains(t *testing.T) {
 	})
 }
 
-// Each mistake ends in one line that names the cause and what to do.
+// Each mistake makes the server exit with one line that names the cause and the remedy.
 func TestServerNamesWhatIsWrong(t *testing.T) {
 	t.Parallel()
 	used, err := net.Listen("tcp", "127.0.0.1:0")

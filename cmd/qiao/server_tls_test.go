@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A cluster whose nodes, clients and operators speak TLS, with certificates that qiao cert made.
+// The nodes, clients and operators of a cluster all use TLS, with certificates from "qiao cert".
 func TestEverythingOverTLS(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "certs")
@@ -39,7 +39,7 @@ func TestEverythingOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	roots := x509.NewCertPool()
 	require.True(t, roots.AppendCertsFromPEM(authority))
-	for name, node := range c.all { // two of them pass everything on to the leader
+	for name, node := range c.all { // the two followers forward all requests to the leader
 		shop, err := client.Open(t.Context(), client.Config{
 			Addresses: []string{node.address}, ApplicationID: "shop", TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}},
 		})
@@ -48,7 +48,7 @@ func TestEverythingOverTLS(t *testing.T) {
 		require.NoError(t, err, name)
 		secure := []string{"--server", node.address, "--tls-ca-file", file("ca.crt"), "--tls-cert-file", file("shop.crt"), "--tls-key-file", file("shop.key")}
 		var out string
-		require.EventuallyWithT(t, func(t *assert.CollectT) { // the begin is written a moment later
+		require.EventuallyWithT(t, func(t *assert.CollectT) { // the begin is written shortly after its reply
 			out, err := command("tx", append([]string{"list"}, secure...)...)
 			require.NoError(t, err)
 			require.Contains(t, out, "at "+name)

@@ -103,8 +103,8 @@ Give each store as the configuration file of its server, or in one of these form
 	return cmd
 }
 
-// storeMove copies the contents of one store into another, and prints progress and the result. It implements both "qiao
-// store copy" and "qiao store import".
+// storeCopier copies the contents of one store into another, and prints progress and the result. It implements both
+// "qiao store copy" and "qiao store import".
 type storeMove struct {
 	from storage.Movable
 	// source is the name of the source store.
@@ -187,6 +187,7 @@ func (m *storeMove) run(ctx context.Context) error {
 	return report.write(m.out, m.asJSON)
 }
 
+// copy opens the destination store, copies m.from into it, and closes it.
 func (m *storeMove) copy(ctx context.Context, began time.Time) (move.Content, error) {
 	to, err := m.to.open(ctx, m.log)
 	if err != nil {
@@ -234,7 +235,7 @@ func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
 	return func() { close(done); <-ended }
 }
 
-// progressLine formats the progress of a stage, with its rate and the estimated remaining time. took is how long the
+// progressLine formats the progress of a stage, with its rate and the estimated remaining time. elapsed is how long the
 // stage has been running.
 func progressLine(s move.Step, took time.Duration) string {
 	line := s.Stage

@@ -90,6 +90,8 @@ func writeBackup(path string, write func(io.Writer) error) (head backup.Head, by
 			err = errors.Join(err, os.Remove(part))
 		}
 	}()
+
+	// The file is synced and closed even if write fails.
 	if err := errors.Join(write(disk.Paced(file)), file.Sync(), file.Close()); err != nil {
 		return head, 0, err
 	}
@@ -119,7 +121,7 @@ func isFree(path string) error {
 }
 
 // backupDirectory writes a backup of the data directory dir to w. No server may have the directory open. If the
-// directory is damaged, it fails, unless damaged is true: then it backs up the readable part.
+// directory is damaged, it fails, unless allowDamaged is true: then it backs up the readable part.
 func backupDirectory(ctx context.Context, w io.Writer, dir string, damaged bool) error {
 	found, err := readDirectory(ctx, dir, os.Stderr)
 	if errors.Is(err, replica.ErrDamaged) && damaged {

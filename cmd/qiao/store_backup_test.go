@@ -22,8 +22,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// A server is backed up while it runs, and lost. The restored one gives no id again, and an operator
-// ends what was open.
+// A running server is backed up, and then lost. The restored server must not reuse any ID, and an operator ends the
+// transactions that were open.
 func TestAServerIsRestored(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -40,7 +40,7 @@ func TestAServerIsRestored(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, out, "has the transactions of "+old)
 	later := c.begin(longAfter)
-	c.register(later, protocol.TypeAT, resource, "stock:2") // without a branch it could be lost
+	c.register(later, protocol.TypeAT, resource, "stock:2") // without a branch, the begin might not be durable yet
 
 	_, err = storeCommand(t, "backup", "--server", server.address, file)
 	require.ErrorContains(t, err, "exists already")
@@ -77,7 +77,7 @@ func TestAServerIsRestored(t *testing.T) {
 	require.Equal(t, branch, c.rollbackBranch())
 }
 
-// verified is what qiao store verify says of a directory or a backup that is whole.
+// verified runs "qiao store verify" on a directory or a backup, requires it to be intact, and returns the report.
 func verified(t *testing.T, path string) (r verifiedReport) {
 	t.Helper()
 	out, err := storeCommand(t, "verify", "--json", path)
@@ -87,7 +87,7 @@ func verified(t *testing.T, path string) (r verifiedReport) {
 	return r
 }
 
-// What is left of a damaged directory can be restored.
+// The readable part of a damaged directory can be backed up and restored.
 func TestADamagedDirectoryIsExplained(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
@@ -121,7 +121,7 @@ func TestADamagedDirectoryIsExplained(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Half a copy is nowhere taken for a store: a backup of it could not be restored.
+// No command may treat an unfinished copy as a complete store. A backup of it could not be restored.
 func TestAnUnfinishedCopyIsNoWholeStore(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
@@ -138,7 +138,7 @@ func TestAnUnfinishedCopyIsNoWholeStore(t *testing.T) {
 	require.NoFileExists(t, file)
 }
 
-// Two backups to one file at once, as by two timers, do not write into each other.
+// Two concurrent backups to the same file, for example from two timers, must not corrupt each other.
 func TestTheSecondBackupToOneFileIsRefused(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "backup")
@@ -155,7 +155,8 @@ func TestTheSecondBackupToOneFileIsRefused(t *testing.T) {
 	require.Len(t, files, 1)
 }
 
-// Else the copy would tell people to stop a server, which is the copy itself.
+// A copy must recognize that two paths name the same directory. Otherwise it would find the directory locked by itself,
+// and tell the user to stop a server that does not exist.
 func TestACopyKnowsItsSourceByAnotherName(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -22,9 +22,9 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// member is a cluster node that takes part in "qiao store copy" or "qiao store lend". A cluster's log can be read or
-// written only with a majority of its nodes, so the nodes must communicate although their servers are stopped. A member
-// therefore runs the node's store, and listens on the server's address for connections from the other nodes.
+// copyNode is a cluster node that takes part in "qiao store copy" or "qiao store lend". A cluster's log can be read or
+// written only with a majority of its nodes, so the nodes must communicate although their servers are stopped. A
+// copyNode therefore runs the node's store, and listens on the server's address for connections from the other nodes.
 type member struct {
 	*replica.Store
 	listener net.Listener
@@ -43,8 +43,7 @@ func openMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*me
 	return m, nil
 }
 
-// accept passes connections from other nodes to the store, until the listener is closed. It recognizes a node by the
-// first byte that it sends.
+// accept calls serveConn in a new goroutine for each incoming connection, until the listener is closed.
 func (m *member) accept(logger *slog.Logger) {
 	for {
 		nc, err := m.listener.Accept()
@@ -116,6 +115,7 @@ func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
 		_, err := m.Lead(ctx)
 		led <- err
 	})
+
 	said := ""
 	told := time.Now()
 	tick := time.NewTicker(quietFor)

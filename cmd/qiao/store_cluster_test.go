@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// file is the configuration file of a node.
+// configFile writes a configuration file for a node, and returns its path.
 func (c *clusterProcesses) file(name string) string {
 	c.t.Helper()
 	path := filepath.Join(c.t.TempDir(), name+".yaml")
@@ -28,7 +28,7 @@ func (c *clusterProcesses) file(name string) string {
 	return path
 }
 
-// lend has nodes take part in a copy, and returns what waits for their end.
+// lend runs "qiao store lend" on the named nodes. The returned function waits until those processes have exited.
 func (c *clusterProcesses) lend(names ...string) (ended func()) {
 	c.t.Helper()
 	var all []*serverProcess
@@ -52,8 +52,8 @@ func (c *clusterProcesses) lend(names ...string) (ended func()) {
 	}
 }
 
-// leftOpen are transactions that a server leaves: one has ended, one is open with a
-// row lock, of one the rollback is under way.
+// leftOpen describes the transactions that a server leaves behind: one has ended (done), one is open and holds a row
+// lock, and one is rolling back. kept and left are the branch IDs of the last two.
 type leftOpen struct {
 	done, open, rolling string
 	kept, left          int64
@@ -68,11 +68,11 @@ func leave(t *testing.T, p *serverProcess) (l leftOpen) {
 	l.left = c.register(l.rolling, protocol.TypeAT, testDatabase, "stock:2").BranchID
 	require.NotZero(t, l.kept)
 	c.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: l.rolling}}, serverPatience, func(protocol.Message, error) {})
-	require.Equal(t, l.left, c.order().Message.(*protocol.BranchRollback).BranchID) // and no answer
+	require.Equal(t, l.left, c.order().Message.(*protocol.BranchRollback).BranchID) // the request gets no response
 	return l
 }
 
-// finish brings to an end what another server has left.
+// finish uses the server p to finish the transactions that another server has left.
 func (l leftOpen) finish(t *testing.T, p *serverProcess) {
 	t.Helper()
 	c := p.client(testDatabase)
@@ -92,8 +92,8 @@ func (l leftOpen) finish(t *testing.T, p *serverProcess) {
 	require.Equal(t, protocol.StatusRollbacked, call[*protocol.GlobalRollbackResult](c, &protocol.GlobalRollback{Global: protocol.Global{XID: other}}).Status)
 }
 
-// What one server began, a cluster finishes, and what the cluster began, a server
-// again: though the copy is made on a node that lacks the latest.
+// A cluster finishes the transactions of a single server, and then a single server finishes the cluster's transactions.
+// This must work although the copy runs on a node that lacks the latest log entries.
 func TestServerBecomesAClusterAndBack(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -116,15 +116,15 @@ func TestServerBecomesAClusterAndBack(t *testing.T) {
 	left = leave(t, c.all["a"])
 	c.stopAll()
 	back := t.TempDir()
-	ended = c.lend("c") // two are enough
+	ended = c.lend("c") // two nodes are a majority
 	_, err = storeCommand(t, "copy", "--from", c.file("b"), "--to", "dir:"+back)
 	require.NoError(t, err)
 	ended()
 	left.finish(t, startServerProcess(t, back))
 }
 
-// On half a copy the servers of a cluster decide nothing; the same command makes it
-// whole.
+// The servers of a cluster make no decisions on an unfinished copy. Running the same copy command again completes the
+// copy.
 func TestClusterRefusesAnUnfinishedCopy(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()

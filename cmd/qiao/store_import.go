@@ -66,6 +66,7 @@ func newStoreImportCommand() *cobra.Command {
 			if err != nil {
 				return usageError{err}
 			}
+
 			path, err := filepath.Abs(dir)
 			if err != nil {
 				return err
@@ -134,6 +135,7 @@ func printImportReport(log io.Writer, r *javafile.Report) {
 			fmt.Fprintf(log, "%d %s\n", n.count, n.text)
 		}
 	}
+
 	if r.NoCurrent {
 		fmt.Fprintln(log, "there is no root.data: the Java coordinator was killed while it began a new one, and nothing is missing; "+
 			"or that file was not copied, and what it has is not imported")

@@ -28,8 +28,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// ownDatabase starts a database server for this test alone, and returns it with the
-// flags of a coordinator on it.
+// ownDatabase starts a database server for this test alone. It returns that server, and the flags for a coordinator
+// that uses it.
 func ownDatabase(t *testing.T, kind string) (*testenv.Server, []string) {
 	t.Helper()
 	start := testenv.OwnMariaDB
@@ -40,7 +40,7 @@ func ownDatabase(t *testing.T, kind string) (*testenv.Server, []string) {
 	return server, databaseFlags(t, dsn)
 }
 
-// shop is a Go application with one action. It notes what became of each purchase.
+// shop is a Go application with TCC actions. It records the outcome of each purchase.
 type shop struct {
 	t       *testing.T
 	server  *serverProcess
@@ -60,7 +60,7 @@ func openShop(t *testing.T, server *serverProcess) *shop {
 	s := &shop{t: t, server: server, told: make(map[int]error), confirmed: make(map[int]bool), cancelled: make(map[int]bool)}
 	var err error
 	s.client, err = client.Open(t.Context(), client.Config{
-		Addresses: []string{server.address}, ApplicationID: "shop", TMTimeout: longAfter, // a commit waits until the store is back
+		Addresses: []string{server.address}, ApplicationID: "shop", TMTimeout: longAfter, // a commit waits until the store has recovered
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.client.Close(context.Background())) })
@@ -82,7 +82,7 @@ func openShop(t *testing.T, server *serverProcess) *shop {
 	return s
 }
 
-// buy is one global transaction with two branches; between is called before it ends.
+// buy runs one global transaction with two branches. It calls between before the transaction ends.
 func (s *shop) buy(between func()) error { return s.buyWithin(20*time.Second, between) }
 
 func (s *shop) buyWithin(timeout time.Duration, between func()) error {
@@ -100,7 +100,7 @@ func (s *shop) buyWithin(timeout time.Duration, between func()) error {
 	return err
 }
 
-// buyMuch is a transaction that needs room.
+// buyMuch runs a transaction with large arguments, which take up space in the store.
 func (s *shop) buyMuch() error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 30*time.Second)
 	defer cancel()
@@ -113,8 +113,8 @@ func (s *shop) buyMuch() error {
 	})
 }
 
-// buyMuchUntil needs ever more room until it is refused as it should be. Before that an answer may come too late, as a
-// database without room waits for some.
+// buyMuchUntil keeps filling the store until refused accepts the error. Other errors may come first: a response can be
+// late, because a full database waits for free space.
 func (s *shop) buyMuchUntil(refused func(error) bool) {
 	s.t.Helper()
 	began := time.Now()
@@ -123,7 +123,7 @@ func (s *shop) buyMuchUntil(refused func(error) bool) {
 	}
 }
 
-// buyers buy until stop is called, which waits for them.
+// startBuyers starts count goroutines that make purchases. stop stops them, and waits until they have ended.
 func (s *shop) buyers(count int) (stop func()) {
 	done := make(chan struct{})
 	var all sync.WaitGroup
@@ -144,8 +144,8 @@ func (s *shop) buyers(count int) (stop func()) {
 	return func() { close(done); all.Wait() }
 }
 
-// sound waits until nothing is left at the coordinator, and compares what callers were
-// told with what was done.
+// requireConsistent waits until the coordinator has no transactions left. It then checks that the results that the
+// callers received match the confirms and cancels that ran.
 func (s *shop) sound() {
 	s.t.Helper()
 	require.Eventually(s.t, func() bool {
@@ -181,7 +181,7 @@ func kindOf(err error) string {
 	return text[:min(len(text), 300)]
 }
 
-// figure reads one of the server's metrics.
+// figure returns the value of one of the server's metrics.
 func (p *serverProcess) figure(name string) float64 {
 	p.t.Helper()
 	all, err := scrape.Fetch(p.t.Context(), "http://"+p.address+"/metrics")
@@ -191,7 +191,7 @@ func (p *serverProcess) figure(name string) float64 {
 	return value
 }
 
-// healthy is what /health says.
+// healthy reports whether /health responds with status 200.
 func (p *serverProcess) healthy() bool {
 	p.t.Helper()
 	response, err := http.Get("http://" + p.address + "/health")
@@ -200,11 +200,11 @@ func (p *serverProcess) healthy() bool {
 	return response.StatusCode == http.StatusOK
 }
 
-// fastRetryFlags have the server try again soon.
+// fastRetryFlags make the server retry quickly.
 var fastRetryFlags = []string{"--answer-timeout", "1s", "--retry-after", "200ms", "--retry-max", "1s"}
 
-// While the disk under the database is full nothing new begins, and a client is told that
-// it may ask again; what is open is decided, and all of it ends when there is room.
+// While the database's disk is full, new transactions are refused, and the client is told that it is safe to retry.
+// Open transactions are still decided, and they all end when there is space again.
 func TestTheDiskUnderTheDatabaseIsFull(t *testing.T) {
 	for _, kind := range []string{"mariadb", "postgresql"} {
 		t.Run(kind, func(t *testing.T) {
@@ -223,7 +223,7 @@ func TestTheDiskUnderTheDatabaseIsFull(t *testing.T) {
 			ready.Wait()
 			disk.Fill()
 			s.buyMuchUntil(func(err error) bool {
-				var branch *rm.Unavailable // either may be the first without room
+				var branch *rm.Unavailable // a registration or a begin may be the first request to be refused
 				var begin *tm.Unavailable
 				return (errors.As(err, &branch) && branch.SafeToRetry || errors.As(err, &begin) && begin.SafeToRetry) &&
 					strings.Contains(err.Error(), "the store is nearly full")
@@ -240,8 +240,8 @@ func TestTheDiskUnderTheDatabaseIsFull(t *testing.T) {
 	}
 }
 
-// A store that stands still for longer than the server's lease fails nothing that can
-// wait; the server says that it is unhealthy, answers whoever reads its figures, and goes on.
+// The store freezes for longer than the server's lease. Requests that can wait must not fail. The server reports that
+// it is unhealthy, still serves its metrics, and continues when the store recovers.
 func TestTheStoreStandsStill(t *testing.T) {
 	t.Parallel()
 	stores := map[string]func(t *testing.T) (*testenv.Server, []string){
@@ -271,8 +271,8 @@ func TestTheStoreStandsStill(t *testing.T) {
 	}
 }
 
-// A Redis that syncs always ends itself when its disk is full; one whose memory is full takes
-// decisions. Callers are told, a commit waits, and all goes on when there is room.
+// With "appendfsync always", Redis exits when its disk is full. If its memory is full, it still accepts decisions. In
+// both cases, callers get an error, a commit waits, and everything continues when there is space again.
 func TestRedisIsFull(t *testing.T) {
 	for _, full := range []string{"disk", "memory"} {
 		t.Run(full, func(t *testing.T) {
@@ -301,7 +301,7 @@ func TestRedisIsFull(t *testing.T) {
 			close(open)
 			if disk != nil {
 				disk.Free()
-				redis.Kill() // it has ended
+				redis.Kill() // it has already exited
 				redis.Restart()
 			}
 			require.NoError(t, <-decided)
@@ -314,7 +314,7 @@ func TestRedisIsFull(t *testing.T) {
 	}
 }
 
-// Whatever keeps the store from opening, one line says what to do.
+// If the store cannot be opened, the server prints one line with the cause and the remedy.
 func TestServerExplainsItsStore(t *testing.T) {
 	t.Parallel()
 	mariadb, err := mysql.ParseDSN(testenv.MariaDB(t))

@@ -130,6 +130,7 @@ func (p *storePlace) parse(flag string) error {
 			return wrapFlag(flag, p.cfg.Validate())
 		}
 	}
+
 	loaded, err := config.Load(config.Sources{File: p.text})
 	if err != nil {
 		return fmt.Errorf("%s: %q is taken for a configuration file, as it begins with none of %s: %w", flag, p.text, storePrefixes(), err)
@@ -147,6 +148,7 @@ func (p *storePlace) parse(flag string) error {
 	return wrapFlag(flag, p.noUser())
 }
 
+// wrapFlagError puts the flag's name in front of err. It returns nil if err is nil.
 func wrapFlag(flag string, err error) error {
 	if err == nil {
 		return nil

@@ -16,11 +16,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// From the embedded log through a Redis of each kind and back: what arrives is what was
-// there, in each of them.
+// The data is copied from the embedded log through each kind of Redis deployment, and back. Every copy must have the
+// same contents as the original.
 func TestStoreCopyThroughRedis(t *testing.T) {
 	t.Parallel()
-	const n = 500 // two whole pages of what Redis is asked for at once, and a part
+	const n = 500 // two full pages of a read from Redis, and part of a third
 	dir := t.TempDir()
 	first := filepath.Join(dir, "first")
 	last := filepath.Join(dir, "last")
@@ -56,7 +56,7 @@ func TestStoreCopyThroughRedis(t *testing.T) {
 		{"--from", cluster, "--to", "dir:" + last},
 	} {
 		text, err := storeCommand(t, append([]string{"copy", "--json"}, step...)...)
-		// A busy Redis may not answer in time, also when its store is opened; the copy goes on.
+		// A busy Redis may time out, even while its store is being opened. Repeating the command resumes the copy.
 		for tries := 0; tries < 10 && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, os.ErrDeadlineExceeded)); tries++ {
 			text, err = storeCommand(t, append([]string{"copy", "--json"}, step...)...)
 		}
@@ -79,7 +79,7 @@ func TestStoreCopyThroughRedis(t *testing.T) {
 	require.ErrorContains(t, err, "user and password file are --to-user and --to-password-file here")
 }
 
-// A Redis has one name, however it is given.
+// A Redis store has the same name, no matter how it is specified.
 func TestStorePlaceNamesARedis(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

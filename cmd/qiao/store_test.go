@@ -30,7 +30,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// storeCommand runs qiao store and returns what it prints.
+// storeCommand runs a subcommand of "qiao store", and returns its standard output.
 func storeCommand(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	root := newRootCommand()
@@ -45,8 +45,8 @@ func storeCommand(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-// onPostgreSQL names an empty database of PostgreSQL: as a URL, its user, and a file
-// with the password.
+// onPostgreSQL creates an empty PostgreSQL database. It returns the database's JDBC URL, its user, and the path of a
+// file with the password.
 func onPostgreSQL(t *testing.T) (address, user, passwordFile string) {
 	t.Helper()
 	u, err := url.Parse(testenv.PostgreSQL(t))
@@ -60,8 +60,7 @@ func onPostgreSQL(t *testing.T) (address, user, passwordFile string) {
 	return "jdbc:" + u.String(), user, passwordFile
 }
 
-// fillRaft makes a store with n live transactions, and as many that have ended
-// divided by ten.
+// fillRaft creates an embedded store in dir, with n unfinished transactions and n/10 finished transactions.
 func fillRaft(t *testing.T, dir string, n int) {
 	t.Helper()
 	store, err := replica.Open(replica.Config{Dir: dir, ReserveBytes: -1})
@@ -98,11 +97,11 @@ func fillRaft(t *testing.T, dir string, n int) {
 	require.NoError(t, store.Close())
 }
 
-// transactionsVariable says how many transactions the copies of the test have.
+// transactionsVariable is the environment variable that overrides the number of transactions that the test copies.
 const transactionsVariable = "QIAO_TEST_MOVED_TRANSACTIONS"
 
-// From the embedded log through two databases and back: what arrives is what was
-// there, in each of them.
+// The data is copied from the embedded log through two databases, and back. Every copy must have the same contents as
+// the original.
 func TestStoreCopyThroughAllStores(t *testing.T) {
 	t.Parallel()
 	n := 1000
@@ -147,8 +146,7 @@ func TestStoreCopyThroughAllStores(t *testing.T) {
 	require.Equal(t, states(t, first[len("dir:"):]), states(t, last[len("dir:"):]))
 }
 
-// A copy leaves no damaged transaction behind in silence: it says what to correct,
-// and begins nothing.
+// A copy must not silently skip a damaged transaction. It reports the field to correct, and copies nothing.
 func TestStoreCopyOfADamagedTransaction(t *testing.T) {
 	t.Parallel()
 	first := "dir:" + filepath.Join(t.TempDir(), "first")
@@ -166,21 +164,23 @@ func TestStoreCopyOfADamagedTransaction(t *testing.T) {
 	require.ErrorContains(t, err, "field status of "+damaged)
 	require.Empty(t, states(t, last[len("dir:"):]))
 
-	server.Do(t, "HSET "+damaged+" status 1") // begun, as fillRaft left it
+	server.Do(t, "HSET "+damaged+" status 1") // restore the status Begin, which fillRaft wrote
 	_, err = storeCommand(t, "copy", "--from", redis, "--to", last)
 	require.NoError(t, err)
 	require.Equal(t, states(t, first[len("dir:"):]), states(t, last[len("dir:"):]))
 }
 
-// copyPlace is where the tests copy to: the flags of its server, its name on the command
-// line, and how many live transactions are in it now.
+// copyDestination is a store that the tests copy to. flags are the flags for a server that uses the store. asFlags
+// returns the arguments that specify the store as --from or --to. count returns the current number of unfinished
+// transactions in the store.
 type copyPlace struct {
 	flags []string
 	named func(flag string) []string
 	count func() int
 }
 
-// copiedTo are empty places of each kind that several servers can share.
+// sharedDestinations has a function for each kind of store that several servers can share. The function creates an
+// empty store.
 var copiedTo = map[string]func(t *testing.T) copyPlace{
 	"database": func(t *testing.T) copyPlace {
 		dsn := testenv.MariaDB(t)
@@ -194,7 +194,7 @@ var copiedTo = map[string]func(t *testing.T) copyPlace{
 				return []string{flag, flags[5], flag + "-user", flags[7], flag + "-password-file", flags[9]}
 			},
 			count: func() (n int) {
-				_ = db.QueryRow("SELECT COUNT(*) FROM global_table").Scan(&n) // there is no table yet
+				_ = db.QueryRow("SELECT COUNT(*) FROM global_table").Scan(&n) // fails while the table does not exist yet
 				return n
 			},
 		}
@@ -213,7 +213,7 @@ var copiedTo = map[string]func(t *testing.T) copyPlace{
 	},
 }
 
-// states encodes all transactions of an embedded log.
+// encodedStates returns the encoded state of each transaction in an embedded store.
 func states(t *testing.T, dir string) (all []string) {
 	t.Helper()
 	store, err := replica.Open(replica.Config{Dir: dir, ReserveBytes: -1})
@@ -226,8 +226,8 @@ func states(t *testing.T, dir string) (all []string) {
 	return all
 }
 
-// What was begun on one store is finished on another: its locks are held, its
-// resource manager gets its orders, and how the finished ones ended is known.
+// A transaction that began on one store is finished on another. After the copy, its locks are still held, and its
+// resource manager gets its phase-two requests. The outcomes of finished transactions are still known.
 func TestServerFinishesWhatWasCopied(t *testing.T) {
 	t.Parallel()
 	for name, to := range copiedTo {
@@ -238,7 +238,7 @@ func TestServerFinishesWhatWasCopied(t *testing.T) {
 func testServerFinishesWhatWasCopied(t *testing.T, place copyPlace) {
 	data := t.TempDir()
 	flags := place.flags
-	old := startServerProcess(t, data, "--answer-timeout", "1s") // which is when the new one asks again
+	old := startServerProcess(t, data, "--answer-timeout", "1s") // the new server repeats the request after this timeout
 	c := old.client(testDatabase)
 	done := c.begin(longAfter)
 	open := c.begin(longAfter)
@@ -248,7 +248,7 @@ func testServerFinishesWhatWasCopied(t *testing.T, place copyPlace) {
 	left := c.register(rolling, protocol.TypeAT, testDatabase, "stock:2")
 	require.Equal(t, protocol.ResultSuccess, left.Code, left.Message)
 	c.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: rolling}}, serverPatience, func(protocol.Message, error) {})
-	require.Equal(t, left.BranchID, c.order().Message.(*protocol.BranchRollback).BranchID) // and no answer
+	require.Equal(t, left.BranchID, c.order().Message.(*protocol.BranchRollback).BranchID) // the request gets no response
 	to := append([]string{"copy", "--from", "dir:" + data}, place.named("--to")...)
 	_, err := storeCommand(t, to...)
 	require.ErrorIs(t, err, replica.ErrInUse, "a server has it open")
@@ -275,7 +275,7 @@ func testServerFinishesWhatWasCopied(t *testing.T, place copyPlace) {
 	require.ErrorContains(t, err, "tc.test:8091")
 }
 
-// A server refuses half a copy, and says what to do.
+// A server refuses to start on an unfinished copy, and its error names that copy.
 func TestServerRefusesAnUnfinishedCopy(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
@@ -328,7 +328,7 @@ func TestStoreCopyRefusesWhatItCannotRead(t *testing.T) {
 	require.NotContains(t, err.Error(), "secret")
 }
 
-// A mistyped database is not taken for a store without transactions, and stays as it is.
+// A database that was named by mistake must not be treated as an empty store, and must stay unchanged.
 func TestStoreCopyFromAnotherDatabase(t *testing.T) {
 	t.Parallel()
 	address, user, passwordFile := onPostgreSQL(t)
@@ -346,8 +346,8 @@ func TestProgressLine(t *testing.T) {
 	require.Equal(t, "copy: waiting, as the source does not answer: no route", progressLine(move.Step{Stage: "copy", Total: 2000, Waits: "the source does not answer: no route"}, time.Second))
 }
 
-// A copy that is killed leaves what no server takes for whole; the same command makes
-// it whole.
+// No server accepts the incomplete store that a killed copy leaves behind. Running the same command again completes the
+// copy.
 func TestStoreCopyIsKilled(t *testing.T) {
 	t.Parallel()
 	for name, to := range copiedTo {
@@ -358,7 +358,7 @@ func TestStoreCopyIsKilled(t *testing.T) {
 func testStoreCopyIsKilled(t *testing.T, to func(*testing.T) copyPlace) {
 	n := 1500
 	place, from, file := killedCopy(t, to, n)
-	for place.count() == n { // it was killed too late
+	for place.count() == n { // the copy finished before it was killed
 		n *= 4
 		place, from, file = killedCopy(t, to, n)
 	}
@@ -367,7 +367,7 @@ func testStoreCopyIsKilled(t *testing.T, to func(*testing.T) copyPlace) {
 	require.Error(t, err)
 	require.Contains(t, string(out), "unfinished copy of dir:"+from)
 
-	// The store is in use until the lease of the killed copy ends.
+	// The store stays in use until the lease of the killed copy expires.
 	for err = move.ErrInUse; errors.Is(err, move.ErrInUse); {
 		time.Sleep(100 * time.Millisecond)
 		_, err = storeCommand(t, "copy", "--from", "dir:"+from, "--to", file)
@@ -377,8 +377,9 @@ func testStoreCopyIsKilled(t *testing.T, to func(*testing.T) copyPlace) {
 	startServerProcess(t, t.TempDir(), flags...)
 }
 
-// killedCopy copies a store of n transactions to an empty place that the file describes, and
-// is killed as soon as something has arrived.
+// killedCopy starts to copy a store with n transactions to an empty destination, and kills the copy as soon as the
+// first transaction has arrived. It returns the destination, the source directory, and the destination's configuration
+// file.
 func killedCopy(t *testing.T, to func(*testing.T) copyPlace, n int) (place copyPlace, from, file string) {
 	t.Helper()
 	place = to(t)
@@ -395,7 +396,7 @@ func killedCopy(t *testing.T, to func(*testing.T) copyPlace, n int) (place copyP
 	return place, from, file
 }
 
-// fileOf is the configuration file that says what the flags say.
+// configFileText returns the text of a configuration file that is equivalent to the flags.
 func fileOf(flags []string) string {
 	var text strings.Builder
 	for i := 0; i < len(flags); i += 2 {
@@ -404,7 +405,7 @@ func fileOf(flags []string) string {
 	return text.String()
 }
 
-// settingOf is the key of a flag.
+// settingKey returns the key in a configuration file that corresponds to a flag.
 func settingOf(flag string) string {
 	var cfg config.Config
 	for _, s := range config.Settings(&cfg) {
@@ -415,7 +416,7 @@ func settingOf(flag string) string {
 	return flag
 }
 
-// What a Java coordinator left becomes a store of ours, once.
+// The files of a Java coordinator can be imported into a Qiao store, but only once.
 func TestStoreImport(t *testing.T) {
 	t.Parallel()
 	left := filepath.Join("..", "..", "storage", "javafile", "testdata", "1.8.0")
@@ -443,7 +444,7 @@ func TestStoreImport(t *testing.T) {
 	require.ErrorContains(t, err, "--from-java-file is missing")
 }
 
-// An import that was interrupted is completed by the same command.
+// Running the same command again completes an interrupted import.
 func TestStoreImportIsRunAgain(t *testing.T) {
 	t.Parallel()
 	left, err := filepath.Abs(filepath.Join("..", "..", "storage", "javafile", "testdata", "1.8.0"))
@@ -459,8 +460,8 @@ func TestStoreImportIsRunAgain(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// The transaction groups come along, for the cluster that the new server is in; a damaged
-// file of them is refused before anything is written.
+// The transaction groups are imported too, and mapped to the new server's cluster. A damaged groups file is refused
+// before anything is written.
 func TestStoreImportTakesTheGroups(t *testing.T) {
 	t.Parallel()
 	left := filepath.Join("..", "..", "storage", "javafile", "testdata", "2.3.0")

@@ -102,7 +102,7 @@ type prompter struct {
 	buffer *bufio.Reader
 }
 
-// secret reads a password. On a terminal, it shows the prompt what and reads without echo. Otherwise it reads the next
+// readSecret reads a password. On a terminal, it shows the prompt and reads without echo. Otherwise it reads the next
 // line of input.
 func (t *prompter) secret(what string) (string, error) {
 	if f, is := t.in.(*os.File); is && term.IsTerminal(int(f.Fd())) {

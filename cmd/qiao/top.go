@@ -47,7 +47,7 @@ With --json, or if its output is not a terminal, it prints one view after anothe
 	return cmd
 }
 
-// view holds the state of "qiao top", which polls a server and prints an overview at each interval.
+// topView holds the state of "qiao top", which polls a server and prints an overview at each interval.
 type view struct {
 	*apiFlags
 	out io.Writer
@@ -56,7 +56,7 @@ type view struct {
 	terminal *os.File
 	every    time.Duration
 	once     bool
-	// last is the previous overview, from which rates are computed.
+	// previous is the overview of the previous refresh, from which rates are computed.
 	last operator.Overview
 }
 
@@ -73,6 +73,7 @@ const (
 	clearScreen = "\x1b[H\x1b[2J"
 )
 
+// run refreshes the view at each interval until ctx ends, or only once with --once.
 func (v *view) run(ctx context.Context) error {
 	if v.terminal != nil {
 		fmt.Fprint(v.out, enterScreen)
@@ -98,7 +99,7 @@ func (v *view) run(ctx context.Context) error {
 	}
 }
 
-// show queries the server and prints one snapshot. On a terminal, it also displays any error on the screen, and run
+// refresh queries the server and prints one snapshot. On a terminal, it also displays any error on the screen, and run
 // keeps polling, because the server may come back.
 func (v *view) show(ctx context.Context) error {
 	var s snapshot
@@ -117,6 +118,7 @@ func (v *view) show(ctx context.Context) error {
 	if v.terminal == nil {
 		return v.print(v.out, s, func(out io.Writer) { v.text(out, &s) })
 	}
+
 	var text bytes.Buffer
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	v.text(table, &s)
@@ -158,16 +160,18 @@ func narrowed(line string, columns int) string {
 	return line
 }
 
-// text prints s as text, and saves its overview in v.last.
+// printText prints s as text, and saves its overview in v.previous.
 func (v *view) text(out io.Writer, s *snapshot) {
 	o := &s.Overview
-	fmt.Fprintf(out, "%s, version %s, store %s, up %s: %s\n\n", v.server, display.Escape(o.Version), display.Escape(o.Store), display.Duration(o.Now.Sub(o.Started)), display.Escape(o.Ready))
+	fmt.Fprintf(out, "%s, version %s, store %s, up %s: %s\n\n",
+		v.server, display.Escape(o.Version), display.Escape(o.Store), display.Duration(o.Now.Sub(o.Started)), display.Escape(o.Ready))
 	fmt.Fprintf(out, "open transactions\t%d\twith %d branches and %d locked rows\n", o.Open, o.Branches, o.Locks)
 	fmt.Fprintf(out, "waiting\t%d\tfor an operator; %d for a service\n", o.ForOperator, o.Retrying)
 	if o.Oldest != nil {
 		fmt.Fprintf(out, "oldest\t%s\t%s, %s\n", display.Since(o.Oldest.Began), display.Escape(o.Oldest.XID), statusOf(o.Oldest))
 	}
 	v.rates(out, o)
+
 	for _, n := range o.Nodes {
 		if n.Problem != "" {
 			fmt.Fprintf(out, "node %s\t%s\t%s\n", display.Escape(n.Address), display.Escape(n.Role), display.Escape(n.Problem))
@@ -186,8 +190,10 @@ func (v *view) text(out io.Writer, s *snapshot) {
 		}
 	}
 	for _, away := range o.Away {
-		fmt.Fprintf(out, "\nservice unavailable\t%s\t%d waiting for %s: %s\n", display.Since(away.Since), away.Transactions, display.Escape(away.Resource), display.Escape(away.Reason))
+		fmt.Fprintf(out, "\nservice unavailable\t%s\t%d waiting for %s: %s\n",
+			display.Since(away.Since), away.Transactions, display.Escape(away.Resource), display.Escape(away.Reason))
 	}
+
 	fmt.Fprintln(out)
 	printHotRows(out, o.HotRows)
 	if len(s.Stuck) > 0 {
@@ -261,6 +267,7 @@ func (v *view) rates(out io.Writer, o *operator.Overview) {
 	if v.last.Now.IsZero() || seconds <= 0 || !o.Started.Equal(v.last.Started) {
 		return // first refresh, or a different or restarted server
 	}
+	// min keeps the unsigned difference from wrapping around if a counter has decreased.
 	rate := func(now, before uint64) float64 { return float64(now-min(before, now)) / seconds }
 	fmt.Fprintf(out, "per second\t%.1f\tbegun; %.1f committed, %.1f rolled back, %.1f timed out, %.1f lock conflicts\n",
 		rate(o.Begun, v.last.Begun), rate(o.Committed, v.last.Committed), rate(o.RolledBack, v.last.RolledBack),

@@ -17,7 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// prepareStock returns a plain pool of a database with one row, and two data sources that name it differently.
+// prepareStock creates a stock table with one row. It returns a plain pool for the database, and the configurations of
+// two data sources that reach the database at different addresses.
 func prepareStock(t *testing.T, driver, dsn string) (plain *sql.DB, direct, proxied datasource.Config) {
 	prepareSales(t, driver, dsn)
 	plain = administer(t, driver, dsn, "CREATE TABLE stock (id INT PRIMARY KEY, n INT NOT NULL)", "INSERT INTO stock VALUES (1, 10)")
@@ -27,7 +28,7 @@ func prepareStock(t *testing.T, driver, dsn string) (plain *sql.DB, direct, prox
 	return plain, direct, proxied
 }
 
-// take changes the row in a transaction of another client, which stays undecided.
+// take updates the row in a global transaction that another client has begun. The transaction stays undecided.
 func (s *seller) take(p *serverProcess) (x string, err error) {
 	x = p.client("").begin(time.Hour)
 	_, err = s.db.ExecContext(xid.NewContext(s.t.Context(), x), "UPDATE stock SET n = n - 1 WHERE id = 1")
@@ -108,7 +109,8 @@ func TestSchemasOfOneDatabaseShareNoRowLocks(t *testing.T) {
 	}
 }
 
-// tenantPools prepares schemas with an undo table and a table "sale" each, beside the table "stock" in public.
+// tenantPools creates a schema for each tenant, with an undo table and a table "sale". The tenants share the table
+// "stock" in the schema public.
 func tenantPools(t *testing.T, names ...string) (p *serverProcess, public datasource.Config, tenants []*seller) {
 	dsn := testenv.PostgreSQL(t)
 	_, public, _ = prepareStock(t, "pgx", dsn)
@@ -174,7 +176,8 @@ func TestDoctorNotesTwoDatabasesUnderOneName(t *testing.T) {
 	}
 }
 
-// Rows with keys of their own need no common locks, so these tenants are correct.
+// Each tenant inserts rows with distinct keys, which need no common locks. So this setup is correct, and must not fail
+// the doctor.
 func TestTenantsThatAppendToACommonTablePassTheDoctor(t *testing.T) {
 	t.Parallel()
 	p, public, tenants := tenantPools(t, "north", "south")

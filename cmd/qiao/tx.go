@@ -130,9 +130,9 @@ func newWatchCommand() *cobra.Command {
 // watchEvery is the polling interval while a command waits for a transaction to end.
 const watchEvery = 300 * time.Millisecond
 
-// follow polls a transaction and prints each change, until the transaction ends or enough returns true. seen is the
-// last revision that was already printed, or 0 to print the current state too. follow returns the last state that it
-// read.
+// follow polls a transaction and prints each change, until the transaction ends or shouldStop returns true.
+// seenRevision is the last revision that was already printed, or 0 to print the current state too. follow returns the
+// last state that it read.
 //
 // Once a revision has been seen, follow keeps polling while the server is unavailable, for example while the cluster
 // has no leader that knows the transaction.
@@ -303,6 +303,7 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 		// rollback of an open transaction: it may still gain branches, which do not affect the decision to roll back.
 		action.Revision = before.Revision
 	}
+
 	slow := time.AfterFunc(time.Second, func() { fmt.Fprintln(os.Stderr, "the services have not answered yet; waiting for them") })
 	after, err := a.Act(ctx, xid, action)
 	slow.Stop()
@@ -312,6 +313,7 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 	if err := a.print(out, after, func(out io.Writer) { printChange(out, &after) }); err != nil {
 		return err
 	}
+
 	if action.Kind == operator.Stop && after.Stopped && !a.asJSON {
 		fmt.Fprintf(os.Stderr, "a call may still be in flight; before any work by hand, see qiao tx show %s\n", xid)
 	}

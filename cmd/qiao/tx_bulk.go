@@ -88,12 +88,14 @@ func (b *bulkAction) addTo(cmd *cobra.Command, a *apiFlags) {
 	flags.BoolVar(&b.dryRun, "dry-run", false, "with a filter: list the matching transactions, and change nothing")
 	flags.StringVar(&b.confirm, "confirm", "", "with a filter: act on exactly the transactions of the preview that printed this `code`")
 	flags.BoolVar(&b.yes, "yes", false, "with a filter: act on all matching transactions, without asking")
+
 	cmd.Long += fmt.Sprintf(`
 
 To act on many transactions (up to %d), give a filter instead of an XID. The command
 lists the matches, asks for confirmation, and acts only on those transactions. The exit
 code is 0 only if the action succeeded for all of them.`, operator.MaxBulk)
 	cmd.Example += "\n  qiao tx " + cmd.Name() + " --service stock --reason 'incident 42'"
+
 	single := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		var given, empty []string
@@ -174,6 +176,7 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 	if err != nil {
 		return nil, err
 	}
+
 	r := &bulkReport{Items: []bulkItem{}, More: page.Next != ""}
 	for _, t := range page.Items {
 		r.Items = append(r.Items, bulkItem{XID: t.XID, Name: t.Name, Key: t.Key, Status: t.Status, Outcome: outcomePlanned})
@@ -201,7 +204,7 @@ func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kin
 	}
 	offers := slices.DeleteFunc(d.Actions, func(o operator.Offer) bool { return o.Kind != kind })
 	switch {
-	case d.Status != item.Status:
+	case d.Status != item.Status: // also if the transaction was not found, because d is then empty
 		item.Outcome = outcomeSkipped
 		item.Error = "it has moved on"
 	case len(offers) == 0:
@@ -275,8 +278,9 @@ func inProgress(d *operator.Details) bool {
 	return (d.Phase == operator.Committing || d.Phase == operator.RollingBack) && (d.Attempts == 0 || d.Reason == "")
 }
 
-// each calls do for every planned item, with up to bulkWorkers calls at a time. After the first error, it starts no
-// more calls. It prints progress under the label what, and finally updates r.Counts.
+// forEachPlanned calls do for every planned item, with up to bulkWorkers calls at a time. After the first error, it
+// starts no more calls, but waits for the running calls. It prints progress with the given label, and finally updates
+// r.Counts.
 func (b *bulkAction) each(ctx context.Context, r *bulkReport, what string, do func(context.Context, *bulkItem) error) (err error) {
 	results := make(chan error)
 	progress := time.NewTicker(time.Second)
@@ -306,6 +310,8 @@ func (b *bulkAction) each(ctx context.Context, r *bulkReport, what string, do fu
 	return err
 }
 
+// printPreview lists up to limit items, followed by the counts, the confirmation code and the consequences of the
+// action.
 func (r *bulkReport) printPreview(out io.Writer, kind operator.Kind, limit int) {
 	if len(r.Items) == 0 {
 		fmt.Fprintln(out, "no open transaction matches")
@@ -332,6 +338,7 @@ func (r *bulkReport) printPreview(out io.Writer, kind operator.Kind, limit int) 
 	}
 }
 
+// printSummary lists the items that failed or were skipped, followed by the count of each outcome.
 func (r *bulkReport) printSummary(out io.Writer) {
 	for _, item := range r.Items {
 		if item.Error != "" {

@@ -32,7 +32,7 @@ func stockOnSQLite(t *testing.T, serverFlags ...string) *hanging {
 	return h
 }
 
-// failsWith runs a command whose error has the text, and returns its output.
+// failsWith runs a command that must fail with an error containing text, and returns the command's output.
 func (h *hanging) failsWith(text string, args ...string) string {
 	h.Helper()
 	out, err := command(args[0], append(args[1:], "--server", h.server.address)...)
@@ -82,7 +82,7 @@ func (h *hanging) repairMany() {
 	h.exec(script)
 	var preview bulkReport
 	require.NoError(h, json.Unmarshal([]byte(h.run(append(retry, "--dry-run", "--json")...)), &preview))
-	dirty() // after the preview
+	dirty() // this transaction gets stuck after the preview
 	out := h.failsWith("1 of 12", append(retry, "--confirm", preview.Confirm)...)
 	require.Contains(h, out, "11 done, 1 failed")
 	require.Contains(h, out, xids[0])
@@ -92,7 +92,7 @@ func (h *hanging) repairMany() {
 	h.exec(h.run("tx", "sql", "--amount", "amount"))
 	require.Contains(h, h.run(append(retry, "--yes")...), "2 done, 0 failed")
 	require.Contains(h, h.run("tx", "audit", xids[1]), `stock item="桥1" was updated; amount before 100, after 99, found 149`)
-	h.exec(h.run("tx", "sql", "--audit", "--amount", "amount")) // in place of both scripts
+	h.exec(h.run("tx", "sql", "--audit", "--amount", "amount")) // replaces the second run of both earlier scripts
 	require.Equal(h, 157, h.amount("桥0"))
 	for i := 1; i < len(xids); i++ {
 		require.Equal(h, 150, h.amount(fmt.Sprint("桥", i)))

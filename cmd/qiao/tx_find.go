@@ -78,6 +78,7 @@ func findToShow(ctx context.Context, c *operator.Client, text string) (operator.
 	if !isUnavailable(err) || text == "" {
 		return details, err
 	}
+
 	page, _ := searchHistory(ctx, c, operator.HistoryFilter{XID: text, Limit: 1}, os.Stderr)
 	if len(page.Items) == 0 {
 		page, _ = searchHistory(ctx, c, operator.HistoryFilter{Key: text, Limit: maxCandidates}, os.Stderr)
@@ -96,7 +97,8 @@ func findToShow(ctx context.Context, c *operator.Client, text string) (operator.
 	return latest.Details(), nil
 }
 
-// findAudit returns the audit records of the transaction with an XID or a business key, or all if text is empty.
+// findAudit returns the audit records of the transaction with an XID or a business key, or all records if xidOrKey is
+// empty.
 func findAudit(ctx context.Context, c *operator.Client, text, cursor string) (operator.Page[operator.Record], error) {
 	page, err := c.Audit(ctx, text, cursor)
 	if err != nil || text == "" || len(page.Items) > 0 {
@@ -189,7 +191,7 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 	if all.Finished != nil && !a.asJSON {
 		if f.Key == "" && f.Search == "" {
 			// Scripts assume that every XID on the standard output of a search by --name is an open transaction, so
-			// print the finished transactions to notes.
+			// print the finished transactions to stderr.
 			out = notes
 		}
 		fmt.Fprint(out, "\nFinished:\n")

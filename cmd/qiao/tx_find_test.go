@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// uncancellable is a TCC resource whose rollback fails for good.
+// uncancellable is a TCC resource whose rollback fails permanently.
 type uncancellable struct{ rm.Resource }
 
 func (uncancellable) ID() string                      { return "stock" }
@@ -65,7 +65,7 @@ func TestATransactionIsFoundByItsKey(t *testing.T) {
 	require.NotContains(t, h.run("tx", "list", "--search", "711"), "shop")
 
 	signature := "placeOrder(" + strings.Repeat("java.lang.String, ", 9) + "int)"
-	java := order(signature[:128], "") // as a SQL store has it
+	java := order(signature[:128], "") // truncated, as in an SQL store
 	require.Contains(t, h.run("tx", "list", "--search", "PLACEORDER"), java)
 	require.Contains(t, h.run("tx", "list", "--stuck", "--search", signature), java)
 
@@ -126,7 +126,7 @@ func TestASagaHasItsKeyAndItsFailingStep(t *testing.T) {
 	require.NoError(t, err)
 	require.Regexp(t, `key +trip-1\ncause +Flight: no seat\n`, h.run("tx", "show", "trip-1"))
 
-	code, long := a.journey(), strings.Repeat("j", 300) // the saga's log decides how long its key may be
+	code, long := a.journey(), strings.Repeat("j", 300) // the saga log sets the maximum length of a key
 	require.NoError(t, engine.Register(t.Context(), code))
 	s, err := code.Start(t.Context(), engine, "", saga.StartOptions{BusinessKey: long})
 	require.NoError(t, err)
@@ -135,7 +135,8 @@ func TestASagaHasItsKeyAndItsFailingStep(t *testing.T) {
 	require.Regexp(t, `key +j+…\ncause +flight: no seat\n`, h.run("tx", "show", long))
 }
 
-// startAndAbandon does what an engine does for a Start whose business key is taken.
+// startAndAbandon imitates a saga engine's Start with a business key that is already in use: it begins a transaction,
+// and abandons it.
 func startAndAbandon(t *testing.T, c *client.Client, key string) {
 	t.Helper()
 	x, err := c.Saga().Begin(txlabel.Key.With(t.Context(), key), "$Saga_order", time.Hour)
@@ -157,7 +158,7 @@ func TestRepeatedStartsDoNotHideTheSaga(t *testing.T) {
 	require.NoError(t, err)
 	repeat := func() {
 		for range 3 * maxCandidates {
-			_, _ = order.Start(t.Context(), engine, "", options) // what it returns is the engine's business
+			_, _ = order.Start(t.Context(), engine, "", options) // the result does not matter to this test
 		}
 	}
 	repeat()

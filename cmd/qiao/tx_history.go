@@ -95,7 +95,7 @@ func historyFlags(flags *pflag.FlagSet, f *operator.HistoryFilter) {
 
 const timeForms = "an age such as 90m or 7d, a local time such as 2026-01-31 or '2026-01-31 14:00', or RFC 3339"
 
-// timeSetter returns a function that parses one of timeForms into at.
+// timeSetter returns a function that parses a time in one of the timeForms, and stores it in *target.
 func timeSetter(at *time.Time) func(string) error {
 	return func(text string) (err error) {
 		if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
@@ -129,8 +129,8 @@ func searchHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 	return operator.History{Items: all.Items, Next: all.Next, Coverage: coverage}, err
 }
 
-// updateCoverage replaces all with the coverage of the latest page, but keeps the gaps that earlier pages reported. A
-// gap caused by damage is reported only with the page that encounters it.
+// updateCoverage replaces *coverage with the coverage of the latest page, but keeps the gaps that earlier pages
+// reported. A gap caused by damage is reported only with the page that encounters it.
 func updateCoverage(all *operator.Coverage, latest operator.Coverage) {
 	for _, g := range all.Gaps {
 		if !slices.ContainsFunc(latest.Gaps, func(other operator.Gap) bool { return other.From.Equal(g.From) }) {

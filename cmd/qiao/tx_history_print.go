@@ -85,6 +85,7 @@ func shownName(name string) string {
 	return display.OrDash(name)
 }
 
+// outcomeText returns the status for display, or a note that the outcome is unknown because the store was restored.
 func outcomeText(status string, uncertain bool) string {
 	if uncertain {
 		return "Unknown after a restore"

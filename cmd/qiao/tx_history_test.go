@@ -29,7 +29,8 @@ func (cancellable) Rollback(context.Context, rm.Branch) (protocol.BranchStatus, 
 	return protocol.BranchPhaseTwoRollbacked, nil
 }
 
-// rolledBackOrder runs order-4711 of the service shop, with branches of two others.
+// rolledBackOrder runs a transaction with the business key order-4711, which rolls back. The service shop begins it,
+// and two other services register branches.
 func rolledBackOrder(t *testing.T, p *serverProcess) (x string) {
 	var services []*client.Client
 	for _, name := range []string{"shop", "stock", "payment"} {
@@ -80,7 +81,7 @@ func TestHistorySurvivesACrashAndDamage(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "history.db-wal")))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "history.db"), []byte(strings.Repeat("rubbish", 999)), 0o600))
 	p = startServerProcess(t, dir)
-	explainsOrder(t, p, x) // from the log
+	explainsOrder(t, p, x) // the history is recovered from the log
 
 	p.kill()
 	h := &hanging{T: t, server: startServerProcess(t, dir, "--history-enabled=false")}

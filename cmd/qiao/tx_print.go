@@ -22,6 +22,7 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 	}
 	var table strings.Builder
 	columns := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
+	// The KEY column is shown only if a transaction has a business key.
 	keyColumn := func(string) string { return "" }
 	if slices.ContainsFunc(page.Items, func(t operator.Transaction) bool { return t.Key != "" }) {
 		keyColumn = func(key string) string { return "\t" + cell(key) }
@@ -39,6 +40,7 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 			fmt.Fprintf(out, "    %s\n", headline(page.Items[i-1].Reason))
 		}
 	}
+
 	if page.Next != "" {
 		fmt.Fprintf(out, "there are more: --cursor %s\n", page.Next)
 	}
@@ -88,6 +90,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 		printRecords(out, d.Audit)
 		return
 	}
+
 	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", shownName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
 	fmt.Fprintf(out, "age\t%s, since %s\n", display.Since(d.Began), localTime(d.Began))
 	switch {
@@ -107,6 +110,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 	default:
 		fmt.Fprint(out, "next attempt\tnone until you act\n")
 	}
+
 	if d.Reason != "" {
 		fmt.Fprintf(out, "reason\t%s\n", visibleLines(d.Reason, "\n\t"))
 	}
@@ -134,7 +138,7 @@ func statesBegun(states []operator.SagaState) (all []string) {
 	return all
 }
 
-// visibleLines escapes each line of text with display.Escape, and joins the lines with the separator between.
+// escapeLines escapes each line of text with display.Escape, and joins the lines with separator.
 func visibleLines(text, between string) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {

@@ -170,6 +170,7 @@ func printDifferences(out io.Writer, d *operator.BranchDifferences) {
 	}
 }
 
+// columnValueText formats the value of a column for display. A value that was truncated ends with an ellipsis.
 func valueText(v operator.ColumnValue) string {
 	text := v.Text
 	switch v.Type {

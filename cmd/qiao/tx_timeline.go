@@ -24,6 +24,7 @@ func printTimeline(out io.Writer, d *operator.Details) {
 	for i := range t.Events {
 		printEvent(out, &t.Events[i])
 	}
+
 	note := func(applies bool, text string) {
 		if applies {
 			fmt.Fprintln(out, text)
@@ -37,6 +38,7 @@ func printTimeline(out io.Writer, d *operator.Details) {
 	note(t.Incomplete, "The timeline is incomplete: events or whole branches were not recorded.")
 }
 
+// printEvent prints one row of the timeline's table.
 func printEvent(out io.Writer, e *operator.Event) {
 	at := "unknown"
 	attempts := "-"

@@ -66,7 +66,8 @@ func TestAFinishedSagaShowsItsCompensations(t *testing.T) {
 	require.True(t, f.Timeline.Saga)
 }
 
-// halfCancelled leaves a rollback that has cancelled "stock", and waits for "refund", which nobody serves.
+// halfCancelled creates a transaction whose rollback has cancelled the branch "stock", and is stuck at the branch
+// "refund", because no client serves that resource.
 func halfCancelled(t *testing.T, p *serverProcess) (x, refund string) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{p.address}, ApplicationID: "shop"})
 	require.NoError(t, err)

@@ -86,6 +86,7 @@ func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg
 	if err != nil {
 		return operator.Repair{}, err
 	}
+
 	var transactions []repairsql.Lost
 	reading := countProgress(progress, "reading the undo records of transactions")
 	for i, records := range found {
@@ -95,6 +96,8 @@ func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg
 			return operator.Repair{}, context.Cause(ctx)
 		}
 	}
+
+	// Drop the transactions whose records have all been deleted since they were listed.
 	transactions = slices.DeleteFunc(transactions, func(t repairsql.Lost) bool { return len(t.Records) == 0 && t.Unreadable == "" })
 	repair := repairsql.UndoScript(transactions, o, u.keep...)
 	repair.Resource = protocol.HideCredentials(caught.resource.ID())

@@ -23,8 +23,8 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// tables implements the commands that create tables in a service's database: undo-table, fence-table, outbox-table and
-// inbox-table.
+// tableCommand implements the commands that create tables in a service's database: undo-table, fence-table,
+// outbox-table and inbox-table.
 type tables struct {
 	driver, dsn   string
 	print, asJSON bool
@@ -32,7 +32,7 @@ type tables struct {
 	script func(driver string) (string, error)
 	// create executes those statements on db.
 	create func(ctx context.Context, db *sql.DB, driver string) error
-	// ready completes the success message "the database is ready for ...".
+	// purpose completes the success message "the database is ready for ...".
 	ready string
 }
 
@@ -141,6 +141,7 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 		}
 		return err
 	}
+
 	if f.dsn == "" {
 		return usageError{errors.New("--dsn is missing: say which database, or use --print")}
 	}

@@ -50,7 +50,7 @@ func TestFenceTable(t *testing.T) {
 	assert.True(t, errors.As(err, new(usageError)), "%v", err)
 }
 
-// The command makes a database ready, and is harmless when it is.
+// The command prepares a database for AT. Running it a second time is harmless.
 func TestUndoTableMakesADatabaseReady(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "orders.db")
@@ -76,7 +76,8 @@ func TestUndoTableMakesADatabaseReady(t *testing.T) {
 	}
 }
 
-// A table that lacks a column makes every transaction fail: nobody says that the database is ready, and the advice helps.
+// An undo table that lacks a column makes every transaction fail. No command may report that the database is ready, and
+// the advice must fix the table.
 func TestAnUndoTableThatLacksColumns(t *testing.T) {
 	t.Parallel()
 	for driver, dsn := range map[string]string{

@@ -45,8 +45,8 @@ var (
 	}
 )
 
-// sameError has the numbers with which MySQL rejects a value in a before image, and in the statement itself: a text that
-// cannot be converted, and an invalid date.
+// sameError maps the error number with which MySQL rejects a value in the query for a before image to the number that
+// the statement itself would get. The two cases are a text that cannot be converted, and an invalid date.
 var sameError = map[uint16]uint16{1267: 3988, 1525: 1292}
 
 // outcomeOf runs a statement in a transaction that it rolls back, and describes its result and the table.
@@ -81,7 +81,8 @@ func summary(t *testing.T, result sql.Result) string {
 	return fmt.Sprintf("%d rows, id %d", count, id)
 }
 
-// A statement that travels with its images is a part of a text. Without -long, each session tries a share of the cases.
+// A statement that is sent together with its image queries is part of a multi-statement text, so AT binds its arguments
+// itself. They must keep their meaning. Without -long, each session runs only some of the cases.
 func TestArgumentsMeanWhatTheyDoOnTheBareDriver(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE v (id INT PRIMARY KEY, s VARCHAR(99) COLLATE utf8mb4_unicode_ci UNIQUE, l VARCHAR(99) CHARSET latin1, b VARBINARY(99), " +

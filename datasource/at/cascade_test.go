@@ -40,7 +40,7 @@ func (e *env) familyRows() string {
 	return all
 }
 
-// What foreign keys delete or change along with a row comes back with it.
+// A rollback also restores the rows that foreign keys have deleted or changed.
 func TestForeignKeysChangeRowsAlong(t *testing.T) {
 	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, family, func(t *testing.T, e *env) {
 		before := e.familyRows()
@@ -80,7 +80,7 @@ func TestForeignKeysChangeRowsAlong(t *testing.T) {
 	})
 }
 
-// Rows of two tables may refer to each other, in a line or in a circle.
+// Rows of two tables may refer to each other, in a chain or in a cycle.
 func TestForeignKeysInACircle(t *testing.T) {
 	tables := []string{"CREATE TABLE a (id INTEGER NOT NULL PRIMARY KEY, b INTEGER)",
 		"CREATE TABLE b (id INTEGER NOT NULL PRIMARY KEY, a INTEGER, FOREIGN KEY (a) REFERENCES a (id) ON DELETE CASCADE)"}
@@ -107,7 +107,7 @@ func TestForeignKeysInACircle(t *testing.T) {
 	})
 }
 
-// A rollback deletes no row of others with the row to which it refers.
+// A rollback must not delete an inserted row if that would cascade to another writer's rows.
 func TestRowsThatReferToNewOnesAreKept(t *testing.T) {
 	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, family, func(t *testing.T, e *env) {
 		before := e.familyRows()
@@ -125,7 +125,7 @@ func TestRowsThatReferToNewOnesAreKept(t *testing.T) {
 	})
 }
 
-// A foreign key may refer to a column that the database computes, and that no undo record has.
+// A foreign key may refer to a generated column, which undo records do not contain.
 func TestRowsThatReferToAComputedColumnOfNewOnes(t *testing.T) {
 	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, []string{
 		"CREATE TABLE parent (id INTEGER NOT NULL PRIMARY KEY, n INTEGER, code INTEGER GENERATED ALWAYS AS (n * 2) STORED UNIQUE)",
@@ -142,7 +142,7 @@ func TestRowsThatReferToAComputedColumnOfNewOnes(t *testing.T) {
 	})
 }
 
-// On PostgreSQL, other tables may choose the rows that are deleted.
+// On PostgreSQL, a DELETE may select its rows by joining other tables.
 func TestForeignKeysOfRowsChosenByAnotherTable(t *testing.T) {
 	e := onPostgres(t, settings{}, family...)
 	before := e.familyRows()
@@ -153,7 +153,8 @@ func TestForeignKeysOfRowsChosenByAnotherTable(t *testing.T) {
 	assert.Equal(t, before, e.familyRows())
 }
 
-// A REPLACE deletes rows, and with them those that refer to them. MySQL from 9.6 on keeps the latter, so that some cannot be undone.
+// A REPLACE deletes rows, and the delete cascades to the referring rows. MySQL 9.6 and later keep the referring rows,
+// so some of these statements cannot be undone there.
 func TestForeignKeysUnderUpserts(t *testing.T) {
 	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)", newest: true}, family, func(t *testing.T, e *env) {
 		before := e.familyRows()
@@ -183,7 +184,7 @@ func TestForeignKeysUnderUpserts(t *testing.T) {
 	})
 }
 
-// A rollback takes no reference of others away with the value to which it refers.
+// A rollback must not restore a value if that would clear the foreign key of another writer's row.
 func TestRowsThatReferToNewValuesAreKept(t *testing.T) {
 	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, []string{
 		"CREATE TABLE parent (id INTEGER NOT NULL PRIMARY KEY, code VARCHAR(9) UNIQUE)", "INSERT INTO parent VALUES (1, 'a'), (2, 'b')",

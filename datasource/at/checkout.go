@@ -24,7 +24,7 @@ type checkout struct {
 	// stateful is true if the application may have changed the session beyond the end of a transaction, for example
 	// with SET. Only MaxConns needs this field.
 	stateful bool
-	// bound is the set of the application's statements that are prepared on the physical connection.
+	// preparedStmts is the set of the application's statements that are prepared on the physical connection.
 	bound  map[*stmt]struct{}
 	closed atomic.Bool
 }
@@ -136,7 +136,7 @@ func (c *innerConn) Replaceable() bool { return c.statements == 1 && !c.stateful
 func (c *innerConn) Park() bool { return c.Replaceable() && c.detach() }
 
 // Discard implements exec.Pooled. It closes the physical connection and opens a replacement at once, because the
-// application may hold c as a sql.Conn and go on using it.
+// application may hold c as a sql.Conn and keep using it.
 func (c *innerConn) Discard(ctx context.Context) bool {
 	p, err := c.dial(ctx)
 	if err == nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// hanging is a driver that, once blocked is set, hangs without regard to contexts, as SQLite does in its busy_timeout.
+// hanging is a connector that hangs once blocked is set. It ignores contexts, as SQLite does during its busy_timeout.
 type hanging struct {
 	driver.Connector
 	blocked          atomic.Bool

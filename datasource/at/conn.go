@@ -35,6 +35,8 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 
 // boundTx is a driver.Tx that commits with the context of BeginTx. database/sql specifies that this context applies
 // until the transaction ends, but does not pass it to Commit.
+//
+// The value is a function that calls end with the executor's transaction and that context.
 type boundTx func(end func(*exec.Tx, context.Context) error) error
 
 func (t boundTx) Commit() error { return t((*exec.Tx).Commit) }
@@ -89,6 +91,7 @@ func (c *conn) execute(ctx context.Context, scope exec.Scope, r exec.Request) (e
 	return result, err
 }
 
+// summaryOf converts the executor's result to a driver.Result.
 func summaryOf(result exec.Result, err error) (driver.Result, error) {
 	if err != nil {
 		return nil, err

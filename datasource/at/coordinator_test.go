@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// coordinator is a small TC in memory: it knows resources, branches and locks.
+// coordinator is a fake in-memory coordinator that tracks resources, branches and locks.
 type coordinator struct {
 	t testing.TB
 
@@ -24,15 +24,15 @@ type coordinator struct {
 	branches  map[string][]rm.Branch
 	keys      map[int64]string // branch to its lock key
 	reports   []rm.Report
-	asked     []rm.Registration // also those that were refused
+	asked     []rm.Registration // all registration requests, including refused ones
 	failFast  bool
 	nextXID   int64
 	nextID    int64
 	// registering is called before each registration, outside of mu.
 	registering func(context.Context, rm.Registration) error
-	// registered is called after each.
+	// registered is called after each registration.
 	registered func()
-	// checking is called before each question for locks, outside of mu.
+	// checking is called before each lock query, outside of mu.
 	checking func()
 }
 
@@ -40,7 +40,7 @@ func newCoordinator(t testing.TB) *coordinator {
 	return &coordinator{t: t, resources: map[string]rm.Resource{}, locks: map[string]string{}, branches: map[string][]rm.Branch{}, keys: map[int64]string{}}
 }
 
-// forget leaves the coordinator with its resources, and with XIDs that it has not given yet.
+// forget resets the coordinator, but keeps its resources and its XID counter, so that no XID is reused.
 func (c *coordinator) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,7 +129,7 @@ func split(resourceID, lockKey string) []string {
 	return keys
 }
 
-// begin makes an XID; nothing else happens at the coordinator.
+// begin returns a new XID. The coordinator stores nothing for it.
 func (c *coordinator) begin() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,7 +172,7 @@ func (c *coordinator) lockKeys(xid string) []string {
 	return keys
 }
 
-// holdingLocks counts the registrations that told of local locks.
+// holdingLocks counts the registrations whose sender reported that it holds database locks.
 func (c *coordinator) holdingLocks() (n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -200,8 +200,8 @@ func (c *coordinator) commit(xid string) {
 	}
 }
 
-// rollback undoes the branches, the last first, and keeps the locks of those
-// that could not be.
+// rollback rolls back the transaction's branches in reverse order, and releases its locks. If a branch cannot be rolled
+// back, the test fails and the locks stay held.
 func (c *coordinator) rollback(xid string) {
 	c.t.Helper()
 	branches := c.branchesOf(xid)

@@ -20,8 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// wire counts the round trips of the connections that it dials: the times that
-// something came after this side had written.
+// wire counts the round trips of the connections that it dials. A round trip is counted when data arrives after this
+// side has written.
 type wire struct{ turns atomic.Int64 }
 
 func (w *wire) dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -32,9 +32,9 @@ func (w *wire) dial(ctx context.Context, network, address string) (net.Conn, err
 	return &countedConn{TCPConn: c.(*net.TCPConn), wire: w}, nil
 }
 
-// least counts the round trips of work once it has read schemas and prepared statements. It tries until that takes no
-// more than expected, since DDL of other tests on the server makes AT look at a schema again, and the check for
-// a fail-over runs in the background.
+// least counts the round trips of work once schemas are cached and statements are prepared. It repeats work until the
+// count is at most expected. A single run may take more, because DDL from other tests on the server makes AT check a
+// schema again, and because the failover check runs in the background.
 func (w *wire) least(expected int64, prepare, work func()) (trips int64) {
 	for end, n := time.Now().Add(patience), 0; n < 3 || trips > expected && n < 2000 && time.Now().Before(end); n++ {
 		prepare()
@@ -46,9 +46,9 @@ func (w *wire) least(expected int64, prepare, work func()) (trips int64) {
 }
 
 type countedConn struct {
-	*net.TCPConn // the driver looks for its methods
+	*net.TCPConn // embedded as a concrete type, because the driver looks for its methods
 	wire         *wire
-	// written: bytes went out since the last read.
+	// written is true if bytes have been sent since the last read.
 	written atomic.Bool
 }
 
@@ -57,7 +57,8 @@ func (c *countedConn) Write(p []byte) (int, error) {
 	return c.TCPConn.Write(p)
 }
 
-// Read counts when something has come: pgx also reads while it writes, lest the two sides wait for each other.
+// Read counts a round trip only when data has arrived, because pgx also reads while it writes, to avoid a deadlock with
+// the server.
 func (c *countedConn) Read(p []byte) (int, error) {
 	n, err := c.TCPConn.Read(p)
 	if n > 0 && c.written.Swap(false) {
@@ -66,13 +67,12 @@ func (c *countedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// work is one piece of an application's work, and how many round trips to
-// MySQL it may take on a connection that has done it before.
+// work is one operation of an application, with the number of round trips to MySQL that it may take on a connection
+// that has run it before.
 type work struct {
 	name string
-	// bare and protected are the counts of the driver alone and under AT; those of
-	// bareInterpolated are with interpolateParams, and those of oneByOne on a connection
-	// that takes one statement at a time.
+	// bare is the count for the driver alone, and protected is the count under AT. bareInterpolated is the driver's
+	// count with interpolateParams. oneByOne is AT's count on a connection that accepts one statement at a time.
 	bare, protected, bareInterpolated, oneByOne int64
 	do                                          func(context.Context, *sql.DB) error
 }
@@ -102,7 +102,7 @@ var works = []work{
 		_, err := db.ExecContext(ctx, "REPLACE INTO cost (id, name, n) VALUES (?, ?, ?)", 1, "one", 1)
 		return err
 	}},
-	// One query finds out that nothing refers to the row.
+	// A single query shows that no row refers to the deleted row.
 	{"insert and delete with a foreign key", 4, 6, 2, 17, func(ctx context.Context, db *sql.DB) error {
 		if _, err := db.ExecContext(ctx, "INSERT INTO parent (id) VALUES (?)", 1); err != nil {
 			return err
@@ -132,16 +132,14 @@ func costTable(d schema.Dialect) []string {
 	}
 }
 
-// protected does work in a global transaction that ends at once: phase two is
-// left out.
+// protected runs w in a global transaction, and then releases the transaction's locks without running phase two.
 func (e *env) protected(w work) error {
 	ctx, x := e.global()
 	defer e.tc.release(x)
 	return w.do(ctx, e.db)
 }
 
-// What AT costs in round trips is known exactly: a statement more than these
-// is one too many.
+// The number of round trips under AT is checked exactly, so that any added statement fails the test.
 func TestRoundTrips(t *testing.T) {
 	for name, s := range map[string]settings{"prepared": {}, "interpolated": {}, "one by one": {oneByOne: true}} {
 		interpolate := name == "interpolated"
@@ -158,7 +156,7 @@ func TestRoundTrips(t *testing.T) {
 				found, _ := wires.Load(database)
 				w := found.(*wire)
 				for i, work := range works {
-					if i == 1 { // from here on the connection has been told which database to use
+					if i == 1 { // The remaining cases run on a connection that has executed USE.
 						_, err := e.db.Exec("USE " + database)
 						require.NoError(t, err)
 					}
@@ -181,8 +179,8 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// BenchmarkCost measures what AT adds to the driver: round trips to the database
-// and to the coordinator, and this process's CPU time. Phase two is not in it.
+// BenchmarkCost measures AT's overhead over the driver: round trips to the database and to the coordinator, and this
+// process's CPU time. It does not include phase two.
 func BenchmarkCost(b *testing.B) {
 	for _, interpolate := range []bool{false, true} {
 		b.Run(map[bool]string{false: "MariaDB", true: "MariaDB interpolated"}[interpolate], func(b *testing.B) {
@@ -215,7 +213,7 @@ func benchmarkCost(b *testing.B, e *env, w *wire) {
 }
 
 func measure(b *testing.B, e *env, w *wire, do func() error) {
-	require.NoError(b, do()) // the connection and the schema are there
+	require.NoError(b, do()) // Warm up the connection and the schema cache.
 	var registrations, turns int64
 	e.tc.registered = func() { registrations++ }
 	if w != nil {
@@ -238,7 +236,7 @@ func measure(b *testing.B, e *env, w *wire, do func() error) {
 	e.tc.registered = nil
 }
 
-// cpuTime is what this process has used: the database server is another one.
+// cpuTime returns the CPU time of this process, which does not include the database server.
 func cpuTime(b *testing.B) time.Duration {
 	var u syscall.Rusage
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// An UPDATE may leave all rows as they are, whatever the database counts then.
+// An UPDATE that changes no row must succeed, whatever row count the database reports for it.
 func TestUpdatesWithoutEffect(t *testing.T) {
 	ddl := []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100), (2, 200)",
 		"CREATE TABLE other (id INT PRIMARY KEY, n INT)", "INSERT INTO other VALUES (1, 100), (2, 200)", "CREATE VIEW rich AS SELECT id, n FROM account WHERE n > 0"}
@@ -41,7 +41,7 @@ func TestCountingNeedsNoUpdateOfTheUndoTable(t *testing.T) {
 		cfg := e.login(e.createUser("GRANT SELECT, INSERT, DELETE ON undo_log TO USER", "GRANT ALL ON account TO USER"))
 		cfg.ClientFoundRows = true
 		for statement, connect := range map[string]func(*mysql.Config) (driver.Connector, error){
-			"UPDATE account SET n = 100": mysql.NewConnector, // whose DSN AT cannot see
+			"UPDATE account SET n = 100": mysql.NewConnector, // AT cannot see this connector's DSN.
 			"UPDATE account SET n = 200": at.NewMySQL,
 			"INSERT INTO account VALUES (1, 100), (3, 5) ON DUPLICATE KEY UPDATE n = n": at.NewMySQL,
 		} {

@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// A database says the same of itself whatever a service calls it, so that two names for one are noticed.
+// A database has the same ID under every resource ID, so that two names for one database can be detected.
 func TestADatabaseIsKnownWhateverItsName(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
 		id := e.connector.Resource().DatabaseID()

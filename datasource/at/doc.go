@@ -15,7 +15,7 @@
 //	}
 //	db := sql.OpenDB(connector)
 //
-// AT refuses statements that it cannot undo. If somebody changes the rows outside of a global transaction, the rollback
-// stops with a [DirtyError] instead of overwriting that change. To prevent that, give such writers a context from
-// [WithGlobalLocks]. See docs/at.md.
+// AT refuses statements that it cannot undo. If another writer changes the rows outside of a global transaction, the
+// rollback stops with a [DirtyError] instead of overwriting that change. To prevent that, give such writers a context
+// from [WithGlobalLocks]. See docs/at.md.
 package at

@@ -21,7 +21,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the table of statements into docs/at-reference.md")
 
-// described are the statements of the table in docs/at-reference.md, with how their rows are found.
+// described lists the statements of the table in docs/at-reference.md, and how AT finds the rows of each.
 var described = []struct{ text, how string }{
 	{"INSERT INTO product (code, n) VALUES ('x', 1), ('y', 2)", "generated keys"},
 	{"INSERT INTO price (code, n) VALUES ('x', 1)", "keys in the statement"},
@@ -54,7 +54,7 @@ var described = []struct{ text, how string }{
 	{"UPDATE product SET n = 0; UPDATE price SET n = 0", "one statement after the other"},
 }
 
-// docs/at-reference.md shows what each database and AT make of the statements.
+// The table in docs/at-reference.md must show how AT handles each statement on each database.
 func TestDocumentedStatements(t *testing.T) {
 	testenv.Integration(t)
 	var mu sync.Mutex
@@ -101,15 +101,15 @@ func TestDocumentedStatements(t *testing.T) {
 	assert.Equal(t, was, table.String(), "make docs brings the table in %s up to date", page)
 }
 
-// judge runs a statement plainly, in a global transaction that commits and in one that rolls
-// back, and returns what the table says of it.
+// judge runs a statement without AT, in a global transaction that commits, and in a global transaction that rolls back.
+// It returns the statement's cell in the documented table.
 func (e *env) judge(t *testing.T, statement string) string {
 	t.Helper()
 	const rows = "SELECT 1, id, code, n FROM product UNION ALL SELECT 2, 0, code, n FROM price ORDER BY 1, 2, 3"
 	e.stocked(statement)
 	before := e.dump(rows)
 	bare := statement
-	if e.dialect == schema.SQLite { // whose writer locks the whole file
+	if e.dialect == schema.SQLite { // SQLite has no FOR UPDATE, because a writer locks the whole file.
 		bare, _, _ = strings.Cut(statement, " FOR UPDATE")
 	}
 	if _, err := e.plain.Exec(bare); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// From Go 1.27 on, pgx fills slices itself.
+// From Go 1.27 on, pgx scans arrays into slices itself.
 func TestArraysOfPostgresFillSlices(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE doc (id INTEGER PRIMARY KEY, tags TEXT[], of JSONB)",
 		`INSERT INTO doc VALUES (1, ARRAY['a', 'b c'], '{"n": 3}')`)

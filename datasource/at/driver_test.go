@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Whoever reads locked rows outside of a local transaction may change each on another
-// connection meanwhile: the database's own locks end with the statement.
+// A program that iterates over a FOR UPDATE result outside of a local transaction may change each row on another
+// connection, because the database's locks end with the statement.
 func TestLockedRowsAreChangedWhileTheyAreRead(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump("SELECT id, n FROM stock ORDER BY id")
@@ -43,14 +43,13 @@ func TestLockedRowsAreChangedWhileTheyAreRead(t *testing.T) {
 	})
 }
 
-// arguments are a statement with arguments that only its driver knows.
+// arguments is a statement with arguments of driver-specific types.
 type arguments struct {
 	text string
 	args []any
 }
 
-// checkArguments runs each statement outside of a global transaction, and in one that
-// is rolled back.
+// checkArguments runs each statement outside of a global transaction, and then in a global transaction that rolls back.
 func checkArguments(t *testing.T, e *env, statements []arguments) {
 	const all = "SELECT id, n FROM stock ORDER BY id"
 	for _, s := range statements {
@@ -107,7 +106,7 @@ func TestNamedArgumentsOfSQLite(t *testing.T) {
 	require.Error(t, err, "an argument is missing")
 }
 
-// Programs for PostgreSQL that are tested on SQLite write $1 there, too.
+// PostgreSQL programs that are tested on SQLite use placeholders such as $1 there too.
 func TestNumberedArgumentsOfSQLite(t *testing.T) {
 	e := onSQLite(t, settings{}, twoNumbers...)
 	const all = "SELECT id, n FROM stock ORDER BY id"
@@ -139,7 +138,7 @@ func TestNumberedArgumentsOfSQLite(t *testing.T) {
 	}
 }
 
-// Arrays are scanned as on the plain driver, also from rows that AT has read before.
+// Arrays can be scanned as on the plain driver, even from rows that AT has buffered.
 func TestArraysOfPostgres(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE doc (id INTEGER PRIMARY KEY, tags TEXT[])", "INSERT INTO doc VALUES (1, ARRAY['a', 'b c'])")
 	types := pgtype.NewMap()
@@ -158,8 +157,8 @@ func TestArraysOfPostgres(t *testing.T) {
 	require.Equal(t, "{a,\"b c\"}\n", e.dump("SELECT tags FROM doc"))
 }
 
-// The driver's own connection is there for what only it can do, and refused where a
-// rollback would not undo that.
+// The driver's raw connection is available for driver-specific features. AT refuses it where a rollback would not undo
+// its changes.
 func TestTheDriversOwnConnection(t *testing.T) {
 	e := onPostgres(t, settings{}, twoNumbers...)
 	conn, err := e.db.Conn(t.Context())
@@ -185,7 +184,7 @@ func TestTheDriversOwnConnection(t *testing.T) {
 	require.NoError(t, copied(t.Context(), 11))
 }
 
-// The driver's own connection shows the result of each statement of a text, where it takes several.
+// If multiStatements is on, the driver's raw connection returns a result for each statement of a text.
 func TestResultsOnTheDriversOwnConnection(t *testing.T) {
 	for _, several := range []bool{false, true} {
 		setting := settings{dsn: func(cfg *mysql.Config) { cfg.MultiStatements = several }}
@@ -220,7 +219,8 @@ func TestResultsOnTheDriversOwnConnection(t *testing.T) {
 	}
 }
 
-// A semicolon within a statement changes nothing: where the driver writes arguments into the text, the server is sent no other.
+// A semicolon inside a statement must not change how it runs. If the driver interpolates arguments, the server gets the
+// same text as without AT.
 func TestASemicolonInAStatementWithArguments(t *testing.T) {
 	onMySQL(t, settings{dsn: func(cfg *mysql.Config) { cfg.InterpolateParams = true }}, twoNumbers, func(t *testing.T, e *env) {
 		for _, db := range []*sql.DB{e.plain, e.db} {
@@ -245,7 +245,7 @@ func TestASemicolonInAStatementWithArguments(t *testing.T) {
 	})
 }
 
-// Some programs run every text as a query.
+// Some programs run every statement through Query, including changes.
 func TestAChangeAsAQueryIsProtected(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -264,11 +264,11 @@ func TestAChangeAsAQueryIsProtected(t *testing.T) {
 	})
 }
 
-// A program that looks at the code of the database's error finds it.
+// AT returns the database's own error for a statement that does not parse, so that programs can check its code.
 func TestTheDatabaseJudgesWhatDoesNotParse(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		if e.dialect == schema.SQLite {
-			return // its driver looks at a text only to execute it
+			return // SQLite's driver parses a text only when it executes it.
 		}
 		ctx, _ := e.global()
 		const text = "SELECT 'foo"
@@ -281,5 +281,5 @@ func TestTheDatabaseJudgesWhatDoesNotParse(t *testing.T) {
 	})
 }
 
-// codes are those by which programs tell errors apart.
+// codes returns the error codes by which programs distinguish database errors.
 func codes(err error) []any { return []any{wrap.MySQLNumber(err), wrap.SQLState(err)} }

@@ -36,7 +36,7 @@ var (
 	ErrDirty = rollback.ErrDirty
 )
 
-// DirtyError is the error of a rollback that has stopped, because it would have overwritten somebody else's change. It
+// DirtyError is the error of a rollback that has stopped, because it would have overwritten another writer's change. It
 // matches [ErrDirty]. The fields are:
 //
 //   - Difference describes one changed value by its Table, its row's Key (such as "id=5"), its Column, and the Expected

@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Programs compute keys in the statement.
+// An INSERT may compute its primary keys with SQL expressions.
 func TestKeysThatTheDatabaseComputes(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
 		binary := map[schema.Dialect]string{schema.MySQL: "BINARY(16)", schema.SQLite: "BLOB", schema.PostgreSQL: "BYTEA"}[e.dialect]
@@ -25,7 +25,7 @@ func TestKeysThatTheDatabaseComputes(t *testing.T) {
 				"INSERT INTO token (name, n, id) VALUES (CONCAT('张', ?), 1 + 1, RANDOM_BYTES(16)), ('c', 3, X'00') ON DUPLICATE KEY UPDATE n = 3",
 				"INSERT INTO named (n, name, v) VALUES (2 + 3, LOWER('ANN'), ?) ON DUPLICATE KEY UPDATE v = 9, v = v + 1",
 				"REPLACE INTO named (n, name, v) VALUES ((SELECT MAX(n) + 1 FROM named AS x), UPPER('ann'), ?)",
-				"INSERT INTO named (name, n, v) VALUES (UUID(), 1, ?)", // MariaDB has a type for it
+				"INSERT INTO named (name, n, v) VALUES (UUID(), 1, ?)", // MariaDB has a separate type for UUIDs.
 			},
 			schema.SQLite: {
 				"INSERT INTO token VALUES (randomblob(16), 'a', ?), (x'00ff', 'b', 2)",
@@ -58,7 +58,7 @@ func TestKeysThatTheDatabaseComputes(t *testing.T) {
 	})
 }
 
-// Rows that IGNORE leaves as they are stay out of the images.
+// Rows that IGNORE leaves unchanged are not included in the images.
 func TestUpdatesAndDeletesThatSkipRows(t *testing.T) {
 	check := func(t *testing.T, e *env, statements ...string) {
 		e.run("CREATE TABLE parent (id INT PRIMARY KEY, code INT UNIQUE)")
@@ -86,7 +86,7 @@ func TestUpdatesAndDeletesThatSkipRows(t *testing.T) {
 	})
 }
 
-// A column of bits takes a number for its bits, and a text for those of its letters.
+// A BIT column stores the bits of a number, but for a text it stores the bits of the characters.
 func TestComputedBits(t *testing.T) {
 	ddl := []string{"CREATE TABLE flags (mask BIT(8) PRIMARY KEY, n INT)"}
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {

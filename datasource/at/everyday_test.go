@@ -19,11 +19,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// everyday is a statement that programs and their libraries write every day.
+// everyday is a statement that programs and their libraries commonly use.
 type everyday struct {
 	text string
 	args []any
-	// on names the databases that know it; "" is for all.
+	// on names the databases that support the statement. Empty means all databases.
 	on string
 }
 
@@ -31,7 +31,7 @@ func (s everyday) isFor(server string) bool {
 	return s.on == "" || strings.Contains(" "+s.on+" ", " "+server+" ")
 }
 
-// products makes tables as such programs have them. The database makes the keys.
+// products creates the typical application tables product and price. The database generates the product keys.
 func (e *env) products() {
 	key := "BIGINT AUTO_INCREMENT PRIMARY KEY"
 	switch e.dialect {
@@ -44,8 +44,8 @@ func (e *env) products() {
 	e.run("CREATE TABLE price (code VARCHAR(20) NOT NULL PRIMARY KEY, n INTEGER)")
 }
 
-// stocked gives the tables the rows that the statement finds, and the first row that it
-// inserts the same key each time.
+// stocked fills the tables with the rows that the statement expects. It resets the key generator, so that the first
+// inserted row gets the same key in every run.
 func (e *env) stocked(statement string) {
 	e.run("DELETE FROM price")
 	e.run("DELETE FROM product")
@@ -65,7 +65,7 @@ func (e *env) stocked(statement string) {
 
 const allProducts = "SELECT id, code, n, expires FROM product ORDER BY id"
 
-// rows are those of all tables.
+// rows returns the contents of all tables.
 func (e *env) rows() string {
 	return e.dump(allProducts) + e.dump("SELECT code, n FROM price ORDER BY code")
 }
@@ -81,7 +81,7 @@ func (e *env) server() string {
 	return "MySQL"
 }
 
-// answerOf runs a statement, as a query if it gives rows, and returns its answer.
+// answerOf runs a statement, and returns its rows or its count of affected rows as text.
 func answerOf(t *testing.T, ctx context.Context, db interface {
 	ExecContext(context.Context, string, ...any) (sql.Result, error)
 	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
@@ -131,7 +131,7 @@ func checkEveryday(t *testing.T, statements []everyday, views ...string) {
 			e.stocked(s.text)
 			before := e.rows()
 			bare := s
-			if e.dialect == schema.SQLite { // which knows no locks of rows
+			if e.dialect == schema.SQLite { // SQLite has no row locks.
 				bare.text = strings.TrimSuffix(s.text, " FOR UPDATE")
 			}
 			want := answerOf(t, t.Context(), e.plain, bare)
@@ -201,7 +201,7 @@ func TestEverydayConditions(t *testing.T) {
 	})
 }
 
-// Such statements are in the programs of others: queues, counters, clean-ups, bulk writes.
+// These statements come from real programs: queues, counters, clean-ups and bulk writes.
 func TestStatementsOfPrograms(t *testing.T) {
 	checkEveryday(t, []everyday{
 		{"UPDATE product SET n = CASE id WHEN 1 THEN 5 WHEN 2 THEN 6 ELSE n END WHERE id IN (1, 2)", nil, ""},
@@ -219,7 +219,7 @@ func TestStatementsOfPrograms(t *testing.T) {
 	})
 }
 
-// A query that needs no protection is the database's affair, whatever words it has.
+// AT leaves a query that needs no protection to the database, whatever syntax it uses.
 func TestEverydayReads(t *testing.T) {
 	checkEveryday(t, []everyday{
 		{"SELECT j.k FROM JSON_TABLE('[1, 2]', '$[*]' COLUMNS (k INT PATH '$')) AS j", nil, "MySQL MariaDB"},
@@ -239,7 +239,7 @@ func TestEverydayNames(t *testing.T) {
 	})
 }
 
-// MySQL counts a row that such a statement leaves as it is, if that has NULL in a column with another default.
+// MySQL counts a row that an upsert leaves unchanged, if the row has NULL in a column whose default is not NULL.
 func TestAnUpsertThatChangesNothing(t *testing.T) {
 	ddl := []string{"CREATE TABLE person (id INT PRIMARY KEY, name VARCHAR(9) DEFAULT 'x')", "INSERT INTO person VALUES (1, NULL), (2, 'bob')"}
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
@@ -276,7 +276,7 @@ func TestEverydayUpserts(t *testing.T) {
 		{"INSERT INTO product (code) VALUES (NULL) ON DUPLICATE KEY UPDATE n = 0", nil, "MySQL MariaDB"},
 		{"INSERT OR IGNORE INTO product (code, n) VALUES (?, ?), (?, ?)", []any{"x", 5, "a", 6}, "SQLite"},
 		{"INSERT OR REPLACE INTO product (code, n) VALUES (?, ?) RETURNING id", []any{"a", 6}, "SQLite"},
-		{"INSERT INTO product VALUES (7, 'a') ON CONFLICT (code) DO UPDATE SET n = 9", nil, "PostgreSQL"}, // it leaves columns out
+		{"INSERT INTO product VALUES (7, 'a') ON CONFLICT (code) DO UPDATE SET n = 9", nil, "PostgreSQL"}, // omits the last columns
 		{"INSERT INTO product (code, n) VALUES (?, ?), (?, ?) ON CONFLICT DO NOTHING", []any{"x", 5, "a", 6}, "SQLite PostgreSQL"},
 		{"INSERT INTO product (code, n) VALUES (?, ?), (?, ?) ON CONFLICT (code) DO NOTHING RETURNING id", []any{"x", 5, "a", 6}, "SQLite PostgreSQL"},
 		{"INSERT INTO product (code, n) VALUES (?, ?), (?, ?) ON CONFLICT (code) DO UPDATE SET n = excluded.n", []any{"x", 5, "a", 6}, "SQLite PostgreSQL"},
@@ -292,7 +292,7 @@ func TestEverydayUpserts(t *testing.T) {
 	})
 }
 
-// An upsert meets rows that the snapshot of its transaction does not show.
+// An upsert can conflict with rows that its transaction's snapshot does not show.
 func TestUpsertsSeeRowsAsTheyAre(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -311,7 +311,7 @@ func TestUpsertsSeeRowsAsTheyAre(t *testing.T) {
 	})
 }
 
-// Where the unique indexes cannot tell which rows an INSERT meets, it is refused.
+// AT refuses an upsert if it cannot determine from the unique indexes which rows will conflict.
 func TestUnclearUpsertsAreRefused(t *testing.T) {
 	onMySQL(t, settings{}, []string{
 		"CREATE TABLE given (id INT PRIMARY KEY, kind TIMESTAMP DEFAULT CURRENT_TIMESTAMP UNIQUE)",
@@ -347,8 +347,8 @@ func TestUnclearUpsertsAreRefused(t *testing.T) {
 	})
 }
 
-// An INSERT that skips rows may meet them in an index over what the database computes, if it
-// gives its own rows their keys: those that are there afterwards are new.
+// An INSERT that skips duplicates may conflict in an index on a generated column, provided that it supplies its rows'
+// primary keys. The keys that exist only afterwards then identify the new rows.
 func TestSkippedRowsWithKeysOfTheirOwn(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
 		e.run("CREATE TABLE member (id INT NOT NULL PRIMARY KEY, mail VARCHAR(40), lowered VARCHAR(40) GENERATED ALWAYS AS (LOWER(mail)) STORED, UNIQUE (lowered))")
@@ -367,8 +367,8 @@ func TestSkippedRowsWithKeysOfTheirOwn(t *testing.T) {
 	})
 }
 
-// Tables that mark rows as deleted often have a unique index over a computed column, which is
-// NULL for such rows: a new row meets none of them.
+// Tables with soft deletes often have a unique index on a generated column that is NULL for deleted rows. A new row
+// conflicts with none of the deleted rows.
 func TestUpsertsBesideRowsThatAreMarkedAsDeleted(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
 		key := "INTEGER PRIMARY KEY"
@@ -397,7 +397,7 @@ func TestUpsertsBesideRowsThatAreMarkedAsDeleted(t *testing.T) {
 			statements = append(statements, "REPLACE INTO member (mail, n) SELECT 'ann', 1")
 		}
 		for _, statement := range statements {
-			for _, mail := range []string{"'ann'", "'bob'"} { // the latter is there
+			for _, mail := range []string{"'ann'", "'bob'"} { // Only bob has a row that is not deleted.
 				statement := strings.ReplaceAll(statement, "'ann'", mail)
 				ctx, x := e.global()
 				e.exec(ctx, statement)
@@ -417,7 +417,7 @@ func TestUpsertsBesideRowsThatAreMarkedAsDeleted(t *testing.T) {
 	})
 }
 
-// An index of MySQL may have the beginnings of texts only.
+// A MySQL index may cover only a prefix of each text.
 func TestUpsertsThroughPrefixIndexes(t *testing.T) {
 	onMySQL(t, settings{}, []string{
 		"CREATE TABLE page (id INT AUTO_INCREMENT PRIMARY KEY, url VARCHAR(400) COLLATE utf8mb4_general_ci, raw BLOB, n INT, UNIQUE (url(4)), UNIQUE (raw(2)))",
@@ -441,7 +441,7 @@ func TestUpsertsThroughPrefixIndexes(t *testing.T) {
 	})
 }
 
-// PostgreSQL compares addresses without their letter case by an index over lower(email).
+// On PostgreSQL, programs compare e-mail addresses case-insensitively with an index on lower(email).
 func TestUpsertsByLowerCase(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE account (id SERIAL PRIMARY KEY, email VARCHAR(40), n INTEGER)",
 		"CREATE UNIQUE INDEX any_case ON account (lower(email))", "INSERT INTO account (email, n) VALUES ('ann', 1), ('bob', 2)")
@@ -464,8 +464,8 @@ func TestUpsertsByLowerCase(t *testing.T) {
 	}
 }
 
-// Where the connection counts the rows that a statement found, the count does not tell a new
-// row from one that another transaction has inserted meanwhile.
+// With clientFoundRows, the row count cannot distinguish a new row from a row that another transaction has inserted in
+// the meantime.
 func TestAnUpsertWhoseCountProvesNothingIsRefused(t *testing.T) {
 	onMySQL(t, settings{dsn: func(c *mysql.Config) { c.ClientFoundRows = true }}, stock, func(t *testing.T, e *env) {
 		ctx, _ := e.global()
@@ -485,7 +485,8 @@ func TestAnUpsertWhoseCountProvesNothingIsRefused(t *testing.T) {
 	})
 }
 
-// IGNORE leaves out rows for other reasons than their unique values, too. A rollback then deletes only what the statement has made.
+// IGNORE also skips rows for reasons other than duplicate keys. A rollback must delete only the rows that the statement
+// has inserted.
 func TestRowsThatIgnoreLeavesOut(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE parent (id INTEGER PRIMARY KEY)", "INSERT INTO parent VALUES (1)",
@@ -500,14 +501,14 @@ func TestRowsThatIgnoreLeavesOut(t *testing.T) {
 }
 
 func ignores(t *testing.T, e *env) {
-	verb, bad := "INSERT IGNORE", "(5, 9)" // it refers to no row
+	verb, bad := "INSERT IGNORE", "(5, 9)" // Parent 9 does not exist.
 	if e.dialect == schema.SQLite {
 		verb, bad = "INSERT OR IGNORE", "(0, 1)"
 	}
 	e.db.SetMaxOpenConns(1)
 	before := e.dump("SELECT id, n FROM child ORDER BY id")
 	ctx, x := e.global()
-	e.exec(ctx, "INSERT INTO parent VALUES (2)") // SQLite goes on to tell this number
+	e.exec(ctx, "INSERT INTO parent VALUES (2)") // SQLite keeps reporting this key as the last inserted ID.
 	for values, made := range map[string]int64{bad: 0, "(5, 1), " + bad: 1, bad + ", (5, 1)": 1, "(5, 1), " + bad + ", (5, 1)": 2, bad + ", " + bad: 0} {
 		result, err := e.db.ExecContext(ctx, verb+" INTO child (n, p) VALUES "+values)
 		require.NoError(t, err, values)
@@ -520,12 +521,13 @@ func ignores(t *testing.T, e *env) {
 	require.Equal(t, before, e.dump("SELECT id, n FROM child ORDER BY id"))
 }
 
-// A program may ask for the key that its last INSERT has got. The undo record that comes after it must not answer.
+// A program may ask for the key that its last INSERT generated. It must not get the key of the undo record, which AT
+// inserts afterwards.
 func TestTheLastGeneratedKey(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE orders (id INTEGER AUTO_INCREMENT PRIMARY KEY, n INTEGER)", "INSERT INTO orders (n) VALUES (1), (2), (3)",
 		"CREATE TABLE item (id INTEGER AUTO_INCREMENT PRIMARY KEY, o INTEGER)",
-		"ALTER TABLE undo_log DROP PRIMARY KEY, ADD UNIQUE (xid, branch_id), ADD COLUMN id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY, AUTO_INCREMENT = 1000", // as Seata's older tables
+		"ALTER TABLE undo_log DROP PRIMARY KEY, ADD UNIQUE (xid, branch_id), ADD COLUMN id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY, AUTO_INCREMENT = 1000", // as in Seata's older undo table
 	}
 	parts := partsOnMySQL(settings{dsn: func(c *mysql.Config) { c.MultiStatements = true }}, ddl, lastKeys)
 	parts["SQLite"] = func(t *testing.T) {
@@ -541,7 +543,7 @@ func lastKeys(t *testing.T, e *env) {
 	}
 	e.db.SetMaxOpenConns(1)
 	ctx, x := e.global()
-	for range 3 { // SQLite numbers the undo records, too
+	for range 3 { // SQLite generates row IDs for undo records too.
 		e.exec(ctx, "INSERT INTO orders (n) VALUES (7)")
 		e.exec(ctx, "INSERT INTO item (o) VALUES ("+last+")")
 		e.exec(ctx, "INSERT INTO orders (n) VALUES (8); INSERT INTO item (o) VALUES ("+last+")")
@@ -556,7 +558,8 @@ func lastKeys(t *testing.T, e *env) {
 	require.Equal(t, "0", e.undoRows())
 }
 
-// Between the program's statements there are some of AT's own, so functions that tell of the last one are refused.
+// AT runs its own statements between the program's statements, so it refuses functions that report on the previous
+// statement.
 func TestCountsOfTheLastStatement(t *testing.T) {
 	onEachDatabase(t, settings{asWritten: true}, stock, func(t *testing.T, e *env) {
 		asks := map[schema.Dialect]string{schema.MySQL: "SELECT ROW_COUNT()", schema.PostgreSQL: "SELECT lastval()", schema.SQLite: "SELECT changes()"}[e.dialect]
@@ -564,7 +567,7 @@ func TestCountsOfTheLastStatement(t *testing.T) {
 		_, err := e.db.ExecContext(ctx, asks)
 		require.ErrorIs(t, err, sqlparse.ErrUnsupported)
 		_, err = e.db.ExecContext(t.Context(), asks)
-		if e.dialect != schema.PostgreSQL { // which has no value yet
+		if e.dialect != schema.PostgreSQL { // PostgreSQL's lastval has no value yet.
 			require.NoError(t, err)
 		}
 

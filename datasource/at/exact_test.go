@@ -13,9 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Rolling back an UPDATE writes what it changed and nothing else: neither a
-// character that the connection cannot read, nor a JSON value that is more than
-// its text.
+// The rollback of an UPDATE writes only the changed columns. Rewriting other columns could damage a character that the
+// connection cannot read, or a JSON value whose text does not show its types.
 func TestWhatWasNotChangedIsNotWritten(t *testing.T) {
 	onMySQL(t, session("SET NAMES utf8"), []string{
 		"CREATE TABLE t (id INT PRIMARY KEY, n INT, name VARCHAR(20), js JSON) DEFAULT CHARSET = utf8mb4",
@@ -40,7 +39,8 @@ func TestWhatWasNotChangedIsNotWritten(t *testing.T) {
 	})
 }
 
-// Numbers within a JSON document keep every digit, which MySQL's own parser of JSON does not see to.
+// A rollback restores every digit of the numbers in a JSON document, although MySQL's JSON parser does not preserve
+// them.
 func TestNumbersInDocumentsAreRestored(t *testing.T) {
 	onMySQL(t, settings{}, []string{
 		"CREATE TABLE t (id INT PRIMARY KEY, js JSON)",
@@ -53,7 +53,7 @@ func TestNumbersInDocumentsAreRestored(t *testing.T) {
 		for _, statement := range []string{"UPDATE t SET js = '[7]'", "UPDATE t SET js = '[7]' WHERE id = 1", "DELETE FROM t"} {
 			ctx, x := e.global()
 			e.exec(ctx, "UPDATE t SET js = JSON_SET(js, '$.more', 0.1e0 + 0.2e0) WHERE id = 1")
-			e.exec(ctx, statement) // to undo the first, the second must have been undone exactly
+			e.exec(ctx, statement) // The first UPDATE can be undone only if this statement has been undone exactly.
 			e.tc.rollback(x)
 			assert.Equal(t, before, e.dump(all), statement)
 			assert.Equal(t, "0", e.undoRows())
@@ -61,7 +61,8 @@ func TestNumbersInDocumentsAreRestored(t *testing.T) {
 	})
 }
 
-// Tables from times when MySQL was not strict have invalid values in an ENUM, which no strict session writes.
+// Tables that were filled without MySQL's strict mode may have invalid ENUM values, which a strict session cannot
+// write.
 func TestInvalidValuesAreRestored(t *testing.T) {
 	onMySQL(t, settings{}, []string{
 		"CREATE TABLE t (id INT PRIMARY KEY, state ENUM('new', 'it''s'))",
@@ -79,7 +80,7 @@ func TestInvalidValuesAreRestored(t *testing.T) {
 	})
 }
 
-// sessionConnector gives each connection the settings of a service.
+// sessionConnector applies a service's session settings to each new connection.
 type sessionConnector struct {
 	driver.Connector
 	set string
@@ -98,7 +99,7 @@ func session(set string) settings {
 	return settings{wrap: func(inner driver.Connector) driver.Connector { return sessionConnector{inner, set} }}
 }
 
-// One service undoes what another did, whatever their sessions are set to.
+// One service can roll back another service's branch, even if their session settings differ.
 func TestServicesWithOtherSessions(t *testing.T) {
 	onMySQL(t, session("SET time_zone = '+08:00', sql_mode = 'PAD_CHAR_TO_FULL_LENGTH', character_set_results = latin1"), []string{
 		"CREATE TABLE t (id INT PRIMARY KEY, n INT, c CHAR(9), at TIMESTAMP(6) NULL, zero TIMESTAMP NULL, k ENUM('a')) DEFAULT CHARSET = utf8mb4",
@@ -120,7 +121,7 @@ func TestServicesWithOtherSessions(t *testing.T) {
 	})
 }
 
-// Rows of one statement may depend on each other: they go back together.
+// The rows of one statement may refer to each other, so a rollback must restore them together.
 func TestRowsThatReferToEachOther(t *testing.T) {
 	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, []string{
 		"CREATE TABLE category (id INTEGER NOT NULL PRIMARY KEY, parent INTEGER, FOREIGN KEY (parent) REFERENCES category (id))",
@@ -129,7 +130,7 @@ func TestRowsThatReferToEachOther(t *testing.T) {
 		all := "SELECT * FROM category ORDER BY id"
 		before := e.dump(all)
 		statements := []string{"DELETE FROM category"}
-		if e.dialect == schema.MySQL { // it checks each row by itself
+		if e.dialect == schema.MySQL { // MySQL checks foreign keys after each row.
 			statements = []string{"DELETE FROM category WHERE id = 4", "DELETE FROM category WHERE id = 2", "DELETE FROM category WHERE id = 3", "DELETE FROM category"}
 		}
 		ctx, x := e.global()
@@ -149,7 +150,7 @@ func TestRowsThatReferToEachOther(t *testing.T) {
 	})
 }
 
-// Rows that have lost their references wait for the cycle to which they referred.
+// Rows whose foreign keys were set to NULL are restored only after the cycle of deleted rows to which they referred.
 func TestADeletedCycleToWhichOthersReferred(t *testing.T) {
 	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, []string{
 		"CREATE TABLE person (id INT PRIMARY KEY, deputy INT, FOREIGN KEY (deputy) REFERENCES person (id) ON DELETE SET NULL)",
@@ -161,7 +162,7 @@ func TestADeletedCycleToWhichOthersReferred(t *testing.T) {
 	})
 }
 
-// badges has a row that refers to a unique value of another, and follows when that is updated.
+// badges returns DDL for a door that refers to a badge's unique code, with ON UPDATE CASCADE.
 func badges(deferral string) []string {
 	return []string{
 		"CREATE TABLE badge (id INT PRIMARY KEY, code INT UNIQUE)", "INSERT INTO badge VALUES (1, 10), (2, 20)",
@@ -178,14 +179,14 @@ func TestReplaceTakesOverAReferencedValue(t *testing.T) {
 
 const deleteBadge = "DELETE FROM badge WHERE id = 1"
 
-// branchOf runs statements in one local transaction, and returns the XID of the new global one.
+// branchOf runs statements in one local transaction of a new global transaction, and returns its XID.
 func (e *env) branchOf(statements ...string) string {
 	ctx, x := e.global()
 	require.NoError(e.t, e.transact(ctx, statements...))
 	return x
 }
 
-// The undo of the UPDATE would take the door along, which has never referred to the old value.
+// Undoing the UPDATE would cascade to the door, although the door has never referred to the updated badge's old code.
 func TestUpdateTakesOverAReferencedValue(t *testing.T) {
 	s, ddl := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, badges("DEFERRABLE INITIALLY DEFERRED")
 	typed := func(columnType string) []string {
@@ -193,7 +194,7 @@ func TestUpdateTakesOverAReferencedValue(t *testing.T) {
 	}
 	for _, c := range []struct {
 		*env
-		code string // the database takes it for that of the deleted badge
+		code string // a value that the database considers equal to the deleted badge's code
 	}{
 		{onSQLite(t, s, ddl...), "10"},
 		{onPostgres(t, s, ddl...), "10"},
@@ -210,7 +211,8 @@ func TestUpdateTakesOverAReferencedValue(t *testing.T) {
 	}
 }
 
-// A row that the branch has changed otherwise is no less the deleted badge's. One that came by the cascade goes back.
+// A door still belongs to the deleted badge if the branch has changed its other columns. A door that got the code
+// through the cascade is restored.
 func TestOwnRowsWhenAnUpdateTakesOverAValue(t *testing.T) {
 	s, ddl := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, append(badges("DEFERRABLE INITIALLY DEFERRED"), "ALTER TABLE door ADD floor INT")
 	for _, e := range []*env{onSQLite(t, s, ddl...), onPostgres(t, s, ddl...)} {
@@ -225,7 +227,8 @@ func TestOwnRowsWhenAnUpdateTakesOverAValue(t *testing.T) {
 	}
 }
 
-// Only a deferred key lets a row outlive the one to which it refers. Any other follows the updated row back.
+// Only a deferred foreign key lets a row outlive the row to which it refers. In all other cases, the rollback of the
+// UPDATE cascades to the referring row.
 func TestLaterRowsFollowAnUpdateBack(t *testing.T) {
 	s := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}
 	for clause, code := range map[string]string{
@@ -242,7 +245,7 @@ func TestLaterRowsFollowAnUpdateBack(t *testing.T) {
 	}
 }
 
-// No door has outlived the deleted badge, so one that refers to its code belongs to the updated badge.
+// No door has outlived the deleted badge, so a door that refers to its code belongs to the updated badge.
 func TestLaterRowsFollowAnUpdateThatTookOverAnUnusedValue(t *testing.T) {
 	s, ddl := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, badges("DEFERRABLE INITIALLY DEFERRED")
 	const takeOver = "UPDATE badge SET code = 10 WHERE id = 2"
@@ -266,7 +269,7 @@ func TestLaterRowsFollowAnUpdateThatTookOverAnUnusedValue(t *testing.T) {
 	}
 }
 
-// A unique key that one row gave up and another took goes back to the first.
+// If a unique value has moved from one row to another, a rollback returns it to the first row.
 func TestUniqueKeysThatMoved(t *testing.T) {
 	unique := "CREATE TABLE t (id INTEGER NOT NULL PRIMARY KEY, u INTEGER NOT NULL, UNIQUE (u))"
 	rows := "INSERT INTO t VALUES (1, 30), (2, 29), (3, 28), (4, 27), (5, 10), (6, 9), (7, 8)"
@@ -287,7 +290,7 @@ func TestUniqueKeysThatMoved(t *testing.T) {
 	})
 }
 
-// Numbers that are equal may still look different to a program.
+// Equal numbers, such as 1.5 and 1.50, may still look different to a program.
 func TestARollbackRestoresTheFormOfANumber(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE price (id INT PRIMARY KEY, n numeric, f float8)", "INSERT INTO price VALUES (1, 1.50, 0)")
 	for _, statement := range []string{

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The round trips that Explain lists are those on the wire.
+// Explain must list as many round trips as the statement really takes.
 func TestExplainCountsRoundTrips(t *testing.T) {
 	check := func(t *testing.T, e *env, w *wire, statements ...string) {
 		for _, text := range append(statements,

@@ -2,10 +2,10 @@ package at
 
 import "database/sql"
 
-// PhaseTwo is the pool of phase two.
+// PhaseTwo returns the connection pool of phase two.
 func (r *Resource) PhaseTwo() *sql.DB { return r.pool.DB }
 
-// Schemas is the pool that asks MySQL for schemas, nil elsewhere.
+// Schemas returns the pool on which AT reads MySQL's schemas, or nil for other databases.
 func (r *Resource) Schemas() *sql.DB {
 	if !r.source.Dialect.Capabilities().CatalogSnapshots {
 		return nil

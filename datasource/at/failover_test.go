@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// failedOver is a connector to a primary. Connections from an earlier term lead to a server that takes no writes any more.
+// failedOver is a connector that simulates failovers. Connections from an earlier term behave like a former primary,
+// which no longer accepts writes.
 type failedOver struct {
 	driver.Connector
 	term atomic.Int64
@@ -37,11 +38,12 @@ func (c formerConn) Prepare(query string) (driver.Stmt, error) {
 	return c.faultyConn.Prepare(query)
 }
 
-// A former primary keeps its connections. Phase two would ask it for ever, and the rows stay locked.
+// Connections to a former primary stay open. Phase two must drop them, or it would retry there forever while the rows
+// stay locked.
 func TestPhaseTwoLeavesAFormerPrimary(t *testing.T) {
 	wrap := func(c driver.Connector) driver.Connector { return &failedOver{Connector: c} }
 	onMySQL(t, settings{wrap: wrap}, stock, func(t *testing.T, e *env) {
-		e.db.SetMaxIdleConns(-1) // the program leaves it by itself
+		e.db.SetMaxIdleConns(-1) // The application is responsible for dropping its own connections.
 		before := e.dump(allStock)
 		for _, commit := range []bool{false, true} {
 			ctx, x := e.global()
@@ -66,7 +68,8 @@ func TestPhaseTwoLeavesAFormerPrimary(t *testing.T) {
 	})
 }
 
-// grouped is a connector to a member of a replication group. waited tells of a question that waits for the other members.
+// grouped is a connector that simulates a member of a replication group. waited is set when a statement would wait for
+// the other members.
 type grouped struct {
 	driver.Connector
 	waited atomic.Bool
@@ -87,7 +90,7 @@ func (c *groupedConn) ExecContext(ctx context.Context, query string, args []driv
 	if query == "START TRANSACTION" && c.waits {
 		c.group.waited.Store(true)
 	}
-	if before, _, found := strings.Cut(query, "group_replication_consistency = "); found { // which the server does not know
+	if before, _, found := strings.Cut(query, "group_replication_consistency = "); found { // The test server does not know this setting.
 		c.waits = true
 		query = strings.TrimSuffix(before, ", ")
 		if query == "SET " {
@@ -97,7 +100,8 @@ func (c *groupedConn) ExecContext(ctx context.Context, query string, args []driv
 	return c.Conn.(driver.ExecerContext).ExecContext(ctx, query, args)
 }
 
-// A migration at another member waits for the local transaction. So that must not wait for the migration.
+// A migration on another member may be waiting for the local transaction, so the local transaction must not wait for
+// the migration.
 func TestALocalTransactionDoesNotWaitForOtherMembers(t *testing.T) {
 	wrap := func(c driver.Connector) driver.Connector { return &grouped{Connector: c} }
 	onMySQL(t, settings{wrap: wrap}, stock, func(t *testing.T, e *env) {

@@ -24,21 +24,20 @@ import (
 // faulty is a connector whose connections misbehave on request.
 type faulty struct {
 	driver.Connector
-	// commit replaces the error of a driver's Commit; after tells it whether
-	// the database has committed.
+	// commit, if set, replaces the result of the driver's Commit. The fault says whether the database really commits.
 	commit atomic.Pointer[fault]
-	// badConns is how many executions fail as on a connection that is gone.
+	// badConns is the number of executions that will fail as if the connection were dead.
 	badConns atomic.Int64
-	// executing sees each text before it is executed.
+	// executing is called with each text before it is executed.
 	executing func(query string)
-	// preparing sees each text before it is prepared.
+	// preparing is called with each text before it is prepared.
 	preparing func(query string)
 }
 
 type fault struct {
 	err       error
 	committed bool
-	// alive: the connection goes on.
+	// alive is true if the connection stays usable after the fault.
 	alive bool
 }
 
@@ -105,8 +104,8 @@ func (t faultyTx) Rollback() error {
 	return err
 }
 
-// A replication group answers a conflict with error 3101, but so may a member that is leaving it after a commit that
-// takes effect. Only the first may run again.
+// A replication group reports a conflict with error 3101. A member that is leaving the group may return the same error
+// for a commit that does take effect. The statement may run again only in the first case.
 func TestAFailedCertificationIsALockConflictIfNothingWasCommitted(t *testing.T) {
 	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, stock, func(t *testing.T, e *env) {
 		f := e.inner.(*faulty)
@@ -132,9 +131,8 @@ func TestAFailedCertificationIsALockConflictIfNothingWasCommitted(t *testing.T) 
 	})
 }
 
-// A COMMIT that failed for certain is reported; one whose outcome is unknown is
-// left to the rollback, which finds out. Neither makes database/sql run the
-// statement again.
+// A COMMIT that has certainly failed is reported to the coordinator. If the outcome is unknown, the rollback determines
+// it. In neither case may database/sql run the statement again.
 func TestCommitFails(t *testing.T) {
 	broken := errors.New("the connection broke")
 	type failing struct {
@@ -176,8 +174,8 @@ func TestCommitFails(t *testing.T) {
 	})
 }
 
-// A connection that was gone before anything happened is replaced silently, as
-// without the wrapper, inside and outside of global transactions.
+// A connection that was already dead is replaced silently, as it is without AT, both inside and outside of global
+// transactions.
 func TestBadConnectionsAreReplaced(t *testing.T) {
 	var f *faulty
 	e := onSQLite(t, settings{wrap: func(c driver.Connector) driver.Connector { f = &faulty{Connector: c}; return f }}, stock...)
@@ -191,7 +189,8 @@ func TestBadConnectionsAreReplaced(t *testing.T) {
 	assert.Equal(t, "1\n", e.dump("SELECT n FROM stock WHERE id = 1"))
 }
 
-// Each statement of a text commits by itself, so database/sql must not run the text again when a later one finds its connection gone.
+// Each statement of a multi-statement text commits separately. So database/sql must not repeat the text when a later
+// statement finds the connection dead.
 func TestATextOfStatementsIsNotRepeated(t *testing.T) {
 	var f *faulty
 	e := onSQLite(t, settings{wrap: func(c driver.Connector) driver.Connector { f = &faulty{Connector: c}; return f }}, stock...)
@@ -209,7 +208,7 @@ func TestATextOfStatementsIsNotRepeated(t *testing.T) {
 	e.tc.rollback(x)
 }
 
-// lastCounts is a connector like that of github.com/mattn/go-sqlite3, which answers for what stands behind the last semicolon.
+// lastCounts imitates github.com/mattn/go-sqlite3, which returns the result of the text after the last semicolon.
 type lastCounts struct{ driver.Connector }
 
 func (l lastCounts) Connect(ctx context.Context) (driver.Conn, error) {
@@ -245,8 +244,8 @@ func TestACommentBehindTheLastSemicolonOnSQLite(t *testing.T) {
 	}
 }
 
-// Some drivers of SQLite prepare the first statement of a text, and leave out the others without a word. They also leave a statement
-// open whose rows nobody wants.
+// Some SQLite drivers prepare only the first statement of a text, and silently drop the rest. They also leave a
+// prepared query open if its rows are not read. So AT must prepare neither kind of text.
 func TestWhatIsNotPreparedOnSQLite(t *testing.T) {
 	var f *faulty
 	e := onSQLite(t, settings{wrap: func(c driver.Connector) driver.Connector { f = &faulty{Connector: c}; return f }}, stock...)
@@ -277,7 +276,7 @@ func (c oldConn) Prepare(query string) (driver.Stmt, error) {
 	return struct{ driver.Stmt }{s}, err
 }
 
-// A driver that knows no contexts is protected all the same.
+// AT also protects statements on a driver that does not support contexts.
 func TestOldDrivers(t *testing.T) {
 	e := onSQLite(t, settings{wrap: func(c driver.Connector) driver.Connector { return oldDriver{c} }}, stock...)
 	before := e.dump(allStock)
@@ -303,8 +302,8 @@ func TestOldDrivers(t *testing.T) {
 	require.ErrorContains(t, err, "read-only")
 }
 
-// What the driver can do beyond database/sql's minimum works through the
-// wrapper: its own argument types, column types, read-only transactions.
+// The driver's optional features work through the wrapper: its own argument types, column types, and read-only
+// transactions.
 func TestTheDriversAbilitiesStay(t *testing.T) {
 	onMySQL(t, settings{}, []string{"CREATE TABLE t (id BIGINT UNSIGNED PRIMARY KEY, name VARCHAR(9))"}, func(t *testing.T, e *env) {
 		e.exec(t.Context(), "INSERT INTO t VALUES (?, 'x')", uint64(math.MaxUint64))
@@ -365,7 +364,8 @@ func TestRowsThatMoveAreNoticed(t *testing.T) {
 	})
 }
 
-// Under READ COMMITTED the query of an INSERT may find more rows than were looked up before.
+// Under READ COMMITTED, the query of an INSERT … SELECT may find more rows than AT saw when it ran that query
+// beforehand.
 func TestASelectedUpsertThatFindsMoreRows(t *testing.T) {
 	ddl := append(slices.Clone(stock), "CREATE TABLE fresh (id INT PRIMARY KEY, n INT)")
 	const statement = "INSERT INTO stock (id, n) SELECT id, n FROM fresh ON DUPLICATE KEY UPDATE n = VALUES(n)"
@@ -390,8 +390,8 @@ func TestASelectedUpsertThatFindsMoreRows(t *testing.T) {
 	})
 }
 
-// MariaDB gives the whole transaction up if a row has changed since its snapshot. A program that only tries the statement again would
-// lose what it did before.
+// MariaDB rolls back the whole transaction if a row has changed since its snapshot. A program that retried only the
+// statement would lose its earlier changes.
 func TestARowThatChangedSinceTheSnapshot(t *testing.T) {
 	e := onMariaDB(t, settings{}, stock)
 	conn, err := e.db.Conn(t.Context())
@@ -416,7 +416,7 @@ func TestARowThatChangedSinceTheSnapshot(t *testing.T) {
 	assert.Equal(t, "1|10|a\n2|21|b\n3|30|<nil>\n", e.dump(allStock))
 }
 
-// Rows that stay as they are count as found, or do not count: either is right.
+// The row count may or may not include unchanged rows, depending on clientFoundRows. AT must accept both counts.
 func TestUpdatesWithoutEffectAreNotTakenForMoves(t *testing.T) {
 	for _, found := range []bool{false, true} {
 		onMySQL(t, settings{dsn: func(c *mysql.Config) { c.ClientFoundRows = found }}, stock, func(t *testing.T, e *env) {
@@ -430,7 +430,7 @@ func TestUpdatesWithoutEffectAreNotTakenForMoves(t *testing.T) {
 	}
 }
 
-// What cannot be recorded is not committed.
+// A change that AT cannot record must not be committed.
 func TestChangesThatCannotBeRecorded(t *testing.T) {
 	ansi := func(c *mysql.Config) { c.Params = map[string]string{"sql_mode": "'ANSI_QUOTES'"} }
 	onEachDatabase(t, settings{dsn: ansi}, []string{`CREATE TABLE "a:b" (k VARCHAR(20) NOT NULL PRIMARY KEY, v TEXT, s VARCHAR(9))`, `INSERT INTO "a:b" VALUES ('a,b', NULL, NULL), ('c', NULL, NULL)`}, func(t *testing.T, e *env) {

@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// countedUser returns the connector of a new user. It counts the handshake of TCP as a round trip, too.
+// countedUser returns a connector for a new database user, and the counter of its round trips. The TCP handshake counts
+// as a round trip.
 func (e *env) countedUser(privileges string) (driver.Connector, *wire) {
 	w := new(wire)
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -38,8 +39,8 @@ func (e *env) countedUser(privileges string) (driver.Connector, *wire) {
 	return connector, w
 }
 
-// The first transaction after Open connects, reads its table's schema, and prepares statements. Later ones
-// carry all their checks, also when they are too rare to share them.
+// The first transaction after Open connects, reads its table's schema, and prepares statements. Later transactions need
+// no extra round trips for their schema checks, even if they are too infrequent to share checks.
 func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 	parts := partsOnEach(settings{asWritten: true}, []string{
 		"CREATE TABLE goods (id INT PRIMARY KEY, code VARCHAR(20) UNIQUE, n INT)", "INSERT INTO goods VALUES (1, 'a', 0)",

@@ -15,10 +15,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// relation is a table "parent" and one, "child", that refers to it.
+// relation is a test case with a table "parent", and a table "child" that refers to it.
 type relation struct {
 	name string
-	// on names the databases that know it; "" is for all.
+	// on names the databases that support the relation. Empty means all databases.
 	on     string
 	ddl    []string
 	delete []string
@@ -98,12 +98,12 @@ func TestForeignKeysOfEveryKind(t *testing.T) {
 			if r.on != "" && !strings.Contains(r.on, e.dialect.String()) {
 				continue
 			}
-			e = e.again(settings{asWritten: true}) // which knows no table yet
+			e = e.again(settings{asWritten: true}) // Start with an empty schema cache.
 			for _, statement := range r.ddl {
 				e.run(statement)
 			}
 			all := func() string {
-				order := " ORDER BY 1, 2 -- " + r.name // a text of its own: the tables differ
+				order := " ORDER BY 1, 2 -- " + r.name // Each case needs a distinct text, because its tables differ.
 				return e.dump("SELECT p.*, 1 FROM parent AS p"+order) + e.dump("SELECT * FROM child"+order)
 			}
 			before := all()
@@ -120,7 +120,8 @@ func TestForeignKeysOfEveryKind(t *testing.T) {
 	})
 }
 
-// A server may be told to give no more rows than some to any query. That is no reason to lose those that a foreign key deletes.
+// sql_select_limit caps the number of rows that a query returns. AT must still capture all rows that a foreign key
+// deletes.
 func TestARollbackRestoresMoreRowsThanQueriesMayGive(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE parent (id INT PRIMARY KEY)",
@@ -143,7 +144,7 @@ func TestARollbackRestoresMoreRowsThanQueriesMayGive(t *testing.T) {
 	})
 }
 
-// Rows that get another primary key with the row to which they refer are locked under the new one, too.
+// If a cascade changes a row's primary key, the row is locked under its new key too.
 func TestForeignKeysThatChangePrimaryKeys(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE parent (id INT PRIMARY KEY, code VARCHAR(9) NOT NULL UNIQUE)",
@@ -158,7 +159,7 @@ func TestForeignKeysThatChangePrimaryKeys(t *testing.T) {
 		change := "UPDATE parent SET code = 'b' WHERE id = 1"
 		upsert := "INSERT INTO parent VALUES (1, 'b') ON CONFLICT (id) DO UPDATE SET code = 'b'"
 		if _, err := e.plain.Exec(change); wrap.MySQLNumber(err) == 1452 {
-			return // MySQL 9.6.0 does not follow such keys
+			return // MySQL 9.6.0 does not cascade through these keys.
 		}
 		e.run("UPDATE parent SET code = 'a' WHERE id = 1")
 		statements := []string{change, "UPDATE shown SET code = 'b' WHERE id = 1", upsert}
@@ -169,7 +170,7 @@ func TestForeignKeysThatChangePrimaryKeys(t *testing.T) {
 			ctx, _ := e.global()
 			_, err := e.db.ExecContext(ctx, "UPDATE child AS c STRAIGHT_JOIN parent AS p ON p.code = c.code SET p.code = 'b', c.n = 11 WHERE p.id = 1")
 			require.ErrorIs(t, err, sqlparse.ErrUnsupported) // it could not be rolled back
-		case schema.SQLite: // whose views cannot be changed
+		case schema.SQLite: // SQLite's views are not updatable.
 			statements = []string{change, upsert}
 		}
 		for _, statement := range statements {
@@ -191,7 +192,7 @@ func TestForeignKeysThatChangePrimaryKeys(t *testing.T) {
 	})
 }
 
-// Rows may change by a foreign key and by the statement itself, whichever table that names first.
+// A row may be changed both by a cascade and by the statement itself, whichever table the statement names first.
 func TestAnUpdateOfTablesThatReferToEachOther(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE parent (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE)",
@@ -214,7 +215,7 @@ func TestAnUpdateOfTablesThatReferToEachOther(t *testing.T) {
 	})
 }
 
-// Many programs turn the foreign keys of SQLite on by a statement, so for one connection only.
+// Many programs enable SQLite's foreign keys with a PRAGMA statement, which affects only one connection.
 func TestSQLiteConnectionsWithForeignKeysOfTheirOwn(t *testing.T) {
 	e := onSQLite(t, settings{},
 		"CREATE TABLE parent (id INTEGER PRIMARY KEY, n INTEGER)", "CREATE TABLE child (id INTEGER PRIMARY KEY, parent INTEGER REFERENCES parent ON DELETE CASCADE)",
@@ -222,7 +223,7 @@ func TestSQLiteConnectionsWithForeignKeysOfTheirOwn(t *testing.T) {
 	all := func() string { return e.dump("SELECT * FROM parent") + e.dump("SELECT * FROM child") }
 	before := all()
 	ctx, x := e.global()
-	for _, enforced := range []string{"off", "on"} { // what is known of the tables is the same for both
+	for _, enforced := range []string{"off", "on"} { // Both connections share the cached table definitions.
 		conn, err := e.db.Conn(t.Context())
 		require.NoError(t, err)
 		defer conn.Close()

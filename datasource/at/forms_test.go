@@ -54,8 +54,8 @@ func TestEverydayLocksThroughOtherTables(t *testing.T) {
 	})
 }
 
-// What one text does stays together where the database takes it for one transaction, and is
-// undone whole.
+// The statements of one text stay in one local transaction if the database would run them as one. A rollback undoes all
+// of them.
 func TestEverydayScripts(t *testing.T) {
 	multi := settings{dsn: func(c *mysql.Config) { c.MultiStatements, c.InterpolateParams = true, true }}
 	const script = `
@@ -118,7 +118,7 @@ func TestEverydayScripts(t *testing.T) {
 	})
 }
 
-// Queries of several statements answer as the plain driver does.
+// A query with several statements returns the same result sets as on the plain driver.
 func TestScriptsThatAnswer(t *testing.T) {
 	multi := settings{dsn: func(c *mysql.Config) { c.MultiStatements = true }}
 	answers := func(t *testing.T, ctx context.Context, db *sql.DB, script string) (all [][]string) {
@@ -167,7 +167,7 @@ func TestMySQLTakesScriptsOnlyIfAsked(t *testing.T) {
 	})
 }
 
-// The session's sql_mode says what quotes and backslashes mean.
+// The session's sql_mode determines the meaning of quotes and backslashes.
 func TestQuotesMeanWhatTheSessionSays(t *testing.T) {
 	ddl := []string{"CREATE TABLE `orders` (id INT PRIMARY KEY, `path` VARCHAR(20), n INT)", "INSERT INTO orders VALUES (1, CONCAT('C:', CHAR(92)), 1), (2, 'path', 1)"}
 	const all = "SELECT * FROM orders ORDER BY id"
@@ -210,7 +210,7 @@ func TestQuotesMeanWhatTheSessionSays(t *testing.T) {
 	}
 }
 
-// Words that MySQL 8 reserves are names on MariaDB.
+// Some words that MySQL 8 reserves are valid names on MariaDB.
 func TestNamesThatMySQLReserves(t *testing.T) {
 	ddl := []string{"CREATE TABLE `groups` (id INT PRIMARY KEY, `rank` INT, `system` INT, `window` INT, `row_number` INT)", "INSERT INTO `groups` VALUES (1, 1, 1, 1, 1), (2, 2, 2, 2, 2)"}
 	const all = "SELECT * FROM `groups` ORDER BY id"

@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// functionDDL are functions of which one changes rows, one calls that one, and two only compute or read.
+// functionDDL returns DDL for four stored functions. spend changes rows, charge calls spend, fee only computes, and
+// richest only reads.
 func functionDDL(d schema.Dialect) []string {
 	if d == schema.PostgreSQL {
 		return []string{
@@ -32,12 +33,13 @@ func functionDDL(d schema.Dialect) []string {
 	}
 }
 
-// No image shows what a function in the database changes, so no rollback could undo it.
+// AT refuses a stored function that changes rows, because no image would show its changes and no rollback could undo
+// them.
 func TestFunctionsThatChangeRows(t *testing.T) {
 	ddl := []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)"}
 	onEachDatabase(t, settings{asWritten: true, dsn: func(c *mysql.Config) { c.MultiStatements = true }}, ddl, func(t *testing.T, e *env) {
 		if e.dialect == schema.SQLite {
-			return // it stores no functions
+			return // SQLite has no stored functions.
 		}
 		for _, create := range functionDDL(e.dialect) {
 			e.run(create)
@@ -68,13 +70,13 @@ func TestFunctionsThatChangeRows(t *testing.T) {
 		_, err := e.db.ExecContext(t.Context(), "SELECT spend(5)") // outside of global transactions
 		require.NoError(t, err)
 		require.Equal(t, "1|95\n", e.dump("SELECT id, n FROM account"))
-		_, err = e.db.ExecContext(at.WithGlobalLocks(t.Context()), "SELECT spend(5)") // whose rows may be locked
+		_, err = e.db.ExecContext(at.WithGlobalLocks(t.Context()), "SELECT spend(5)") // It might change globally locked rows.
 		require.ErrorIs(t, err, sqlparse.ErrUnsupported)
 	})
 }
 
-// Where there are no sequences, functions give out numbers. Those need not be given back, and MySQL does not
-// check that a function only reads.
+// On a database without sequences, programs use functions to generate numbers. A rollback need not return these
+// numbers. Such a function can be declared READS SQL DATA, because MySQL does not check the declaration.
 func TestFunctionsThatGiveOutNumbers(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "CREATE TABLE last (id INT)", "INSERT INTO last VALUES (6)",
@@ -90,7 +92,7 @@ func TestFunctionsThatGiveOutNumbers(t *testing.T) {
 	})
 }
 
-// With the binary log on, MySQL has users declare DETERMINISTIC whatever a function does.
+// With the binary log on, MySQL makes users declare functions as DETERMINISTIC, even functions that write.
 func TestAHiddenDeterministicFunctionThatWritesIsReported(t *testing.T) {
 	ddl := append([]string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)"}, functionDDL(schema.MySQL)...)
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
@@ -104,7 +106,7 @@ func TestAHiddenDeterministicFunctionThatWritesIsReported(t *testing.T) {
 	})
 }
 
-// The functions belong to another user and declare nothing, so that only the server knows which of them write.
+// The functions belong to another user and declare no characteristics, so only the server knows which of them write.
 func TestFunctionsWithAHiddenText(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)",

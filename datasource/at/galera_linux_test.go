@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// joined counts the texts that hold several statements.
+// joined is a network connection that counts the multi-statement texts sent on it.
 type joined struct {
 	*net.TCPConn
 	texts *atomic.Int64
@@ -28,8 +28,8 @@ func (c joined) Write(packet []byte) (int, error) {
 	return c.TCPConn.Write(packet)
 }
 
-// A node of a Galera cluster may undo a local transaction between its last two statements. If they went together, the COMMIT would
-// succeed all the same, and the application's change would be lost.
+// A Galera node may roll back a local transaction between its last two statements. If both were sent in one text, the
+// COMMIT would still succeed, and the application's change would be lost.
 func TestAGaleraNodeGetsOneStatementAtATime(t *testing.T) {
 	cfg, err := mysql.ParseDSN(testenv.Galera(t))
 	require.NoError(t, err)
@@ -56,9 +56,9 @@ func TestAGaleraNodeGetsOneStatementAtATime(t *testing.T) {
 	require.ErrorIs(t, err, at.ErrPrimaryKeyChanged)
 	require.NotContains(t, err.Error(), "XA", "Galera has none")
 
-	// What other nodes have committed may reach this one late.
+	// Commits of other nodes may reach this node late, so phase two must wait for them.
 	pool := e.connector.Resource().PhaseTwo()
-	for range 2 { // the one that opened the data source, and a new one
+	for range 2 { // the connection that opened the data source, and a new connection
 		c, err := pool.Conn(t.Context())
 		require.NoError(t, err)
 		defer c.Close()

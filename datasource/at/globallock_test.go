@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// hurried makes lock conflicts end soon.
+// hurried sets short lock waits, so that lock conflicts fail quickly.
 var hurried = settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 30e6, 20e6 }}
 
 // queryer is a pool or a transaction.
@@ -27,7 +27,7 @@ type queryer interface {
 	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
 }
 
-// locked reads a row under lock.
+// locked reads a row with SELECT … FOR UPDATE.
 func locked(ctx context.Context, q queryer, id int) error {
 	rows, err := q.QueryContext(ctx, "SELECT n FROM stock WHERE id = ? FOR UPDATE", id)
 	if err != nil {
@@ -38,8 +38,8 @@ func locked(ctx context.Context, q queryer, id int) error {
 	return rows.Close()
 }
 
-// TestWorkBesideGlobalTransactions: local transactions that respect global locks neither
-// change nor read under lock what an open global transaction has changed.
+// A local transaction that respects global locks can neither change nor lock a row that an open global transaction has
+// changed.
 func TestWorkBesideGlobalTransactions(t *testing.T) {
 	onEachDialect(t, hurried, stock, func(t *testing.T, e *env) {
 		ctx := at.WithGlobalLocks(t.Context())
@@ -85,8 +85,7 @@ func TestWorkBesideGlobalTransactions(t *testing.T) {
 	})
 }
 
-// TestADataSourceThatRespectsGlobalLocks: Config.GlobalLocks is for programs whose calls
-// stay as they are.
+// Config.GlobalLocks makes a program respect global locks without any change to its calls.
 func TestADataSourceThatRespectsGlobalLocks(t *testing.T) {
 	s := settings{config: func(c *at.Config) { hurried.config(c); c.GlobalLocks = true }}
 	ddl := append([]string{"CREATE TABLE journal (n INT)"}, stock...)
@@ -97,7 +96,7 @@ func TestADataSourceThatRespectsGlobalLocks(t *testing.T) {
 		require.ErrorIs(t, err, rm.ErrLockConflict)
 		tx, err := e.db.Begin()
 		require.NoError(t, err)
-		_, err = tx.Exec("INSERT INTO journal VALUES (1)") // AT changes no table without a primary key
+		_, err = tx.Exec("INSERT INTO journal VALUES (1)") // This table has no primary key.
 		require.NoError(t, err)
 		_, err = tx.Exec("DELETE FROM stock WHERE id = 2")
 		require.NoError(t, err)
@@ -107,7 +106,7 @@ func TestADataSourceThatRespectsGlobalLocks(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, "1\n", e.dump("SELECT n FROM journal"))
 
-		// A migration is no matter of rows. MySQL would commit the local transaction around it.
+		// Row locks do not apply to DDL. But on MySQL, DDL would commit the surrounding local transaction.
 		_, err = e.db.Exec("CREATE TABLE another (id INT PRIMARY KEY)")
 		require.NoError(t, err)
 		tx, err = e.db.Begin()
@@ -130,7 +129,8 @@ func TestADataSourceThatRespectsGlobalLocks(t *testing.T) {
 	})
 }
 
-// Nobody can lock the rows of a table without a primary key, whatever tables a change of them reads.
+// The rows of a table without a primary key cannot have global locks. So a change of that table needs no lock check,
+// whichever other tables it reads.
 func TestChangesOfTablesWithoutKeysNeedNoGlobalLocks(t *testing.T) {
 	onMySQL(t, settings{config: func(c *at.Config) { c.GlobalLocks = true }}, []string{
 		"CREATE TABLE journal (entry INT, told INT)", "CREATE TABLE book (id INT PRIMARY KEY, n INT)", "INSERT INTO journal VALUES (1, 0)", "INSERT INTO book VALUES (1, 5)",
@@ -161,7 +161,7 @@ func TestScopesOfLocalTransactions(t *testing.T) {
 
 	tx, err := e.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
-	_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // after which it cannot join
+	_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // After this change, the transaction's scope is fixed.
 	require.NoError(t, err)
 	_, err = tx.ExecContext(respecting, "UPDATE stock SET n = 0 WHERE id = 1")
 	require.ErrorIs(t, err, at.ErrMismatch, "its COMMIT would check nothing")
@@ -169,7 +169,7 @@ func TestScopesOfLocalTransactions(t *testing.T) {
 
 	tx, err = e.db.BeginTx(respecting, nil)
 	require.NoError(t, err)
-	_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // after which it cannot join
+	_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // After this change, it cannot join a global transaction.
 	require.NoError(t, err)
 	_, err = tx.ExecContext(global, "UPDATE stock SET n = 0 WHERE id = 1")
 	require.ErrorIs(t, err, at.ErrMismatch)
@@ -177,7 +177,7 @@ func TestScopesOfLocalTransactions(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, tx.Commit())
 
-	// A global transaction does not keep its own TCC actions from its rows.
+	// The row locks of a global transaction do not block its own TCC actions.
 	e.exec(global, "UPDATE stock SET n = 21 WHERE id = 2")
 	try := xid.WithBranchType(global, "TCC")
 	e.exec(at.WithGlobalLocks(try), "UPDATE stock SET n = 22 WHERE id = 2")
@@ -187,8 +187,8 @@ func TestScopesOfLocalTransactions(t *testing.T) {
 	e.exec(respecting, "UPDATE stock SET n = 23 WHERE id = 2")
 }
 
-// What confirms or cancels a branch belongs to the global transaction, and so does what that takes back: the rows that the transaction
-// has locked are no obstacle. A cancel would otherwise wait for locks that go with its own rollback.
+// The confirm and cancel functions of a TCC branch belong to the global transaction, so its row locks must not block
+// them. Otherwise a cancel would wait for locks that are released only by the rollback that it is part of.
 func TestPhaseTwoOnADataSourceThatRespectsGlobalLocks(t *testing.T) {
 	s := settings{config: func(c *at.Config) { hurried.config(c); c.GlobalLocks = true }}
 	onEachDialect(t, s, stock, func(t *testing.T, e *env) {

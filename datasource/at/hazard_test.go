@@ -12,8 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// A statement by which the database changes more than the rows it names is
-// refused before it runs.
+// If a statement would make the database change rows that no image shows, AT refuses it before it runs.
 func TestChangesThatNoImageShowsAreRefused(t *testing.T) {
 	shared := []string{
 		"CREATE TABLE owner (id INTEGER NOT NULL PRIMARY KEY)",
@@ -47,7 +46,7 @@ func TestChangesThatNoImageShowsAreRefused(t *testing.T) {
 		"CREATE TRIGGER watch AFTER DELETE ON audited FOR EACH ROW INSERT INTO trail VALUES (OLD.v)"), func(t *testing.T, e *env) {
 		here := map[string]string{"INSERT INTO untold VALUES (1)": "MyISAM has no transactions"}
 		maps.Copy(here, refused)
-		delete(here, "UPDATE audited SET v = 2 WHERE id = 1") // the trigger is another statement's
+		delete(here, "UPDATE audited SET v = 2 WHERE id = 1") // No trigger fires on UPDATE here.
 		check(t, e, append(slices.Clone(allowed), "UPDATE audited SET v = 2 WHERE id = 1"), here)
 	})
 	t.Run("SQLite", func(t *testing.T) {
@@ -65,7 +64,7 @@ func TestChangesThatNoImageShowsAreRefused(t *testing.T) {
 	})
 }
 
-// While pt-online-schema-change rebuilds a table, its triggers bring each change into the new one.
+// While pt-online-schema-change rebuilds a table, its triggers copy each change into the new table.
 func TestATableThatIsRebuiltByTriggers(t *testing.T) {
 	onMySQL(t, settings{}, []string{
 		"CREATE TABLE item (id INT PRIMARY KEY, n INT)", "INSERT INTO item VALUES (1, 1), (2, 2)", "CREATE TABLE _item_new LIKE item", "INSERT INTO _item_new SELECT * FROM item",
@@ -85,8 +84,8 @@ func TestATableThatIsRebuiltByTriggers(t *testing.T) {
 	})
 }
 
-// A table of another database may refer too. Its rows go with their parent, and
-// no image shows them.
+// A table in another database may have a foreign key to this database. A DELETE would cascade to its rows, and no image
+// would show them.
 func TestCascadesIntoOtherDatabases(t *testing.T) {
 	onMySQL(t, settings{}, []string{"CREATE TABLE parent (id INT PRIMARY KEY)", "INSERT INTO parent VALUES (1)"}, func(t *testing.T, e *env) {
 		here := strings.TrimSpace(e.dump("SELECT DATABASE()"))

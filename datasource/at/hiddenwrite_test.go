@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/at"
 )
 
-// A function that the schema calls may be a wanted sequence, so it runs. Open and Explain say that its writes stay.
+// A writing function that the schema calls may be an intended sequence, so AT lets it run. Open and Explain warn that
+// its writes are not rolled back.
 func TestFunctionsThatTheSchemaCallsAreNamed(t *testing.T) {
 	ddl := []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)"}
 	check := func(t *testing.T, e *env, callers map[string]string, more ...string) {

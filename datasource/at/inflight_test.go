@@ -25,7 +25,7 @@ func (e *env) tracked() (context.Context, *inflight.Scope) {
 	return xid.NewContext(e.t.Context(), x), group
 }
 
-// seal returns the failure of an awaited write. No write may be running.
+// seal seals the scope, and returns the error of a tracked write that has failed. No write may be running.
 func (e *env) seal(group *inflight.Scope) error {
 	e.t.Helper()
 	failures, err := group.Seal(e.t.Context(), time.Now())

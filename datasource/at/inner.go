@@ -29,13 +29,13 @@ type innerConn struct {
 	statefulStatements bool
 	// running is the application's prepared statement that is being executed, if any.
 	running *stmt
-	// mode holds the pgx.QueryExecMode argument of the application's latest statement, or nil if it had none.
+	// execMode holds the pgx.QueryExecMode argument of the application's latest statement, or nil if it had none.
 	mode []driver.NamedValue
 }
 
 var _ exec.Driver = (*innerConn)(nil)
 
-// values converts arguments for the executor, and namedValues converts them back.
+// executorArgs converts database/sql's arguments to the form that the executor takes.
 func values(args []driver.NamedValue) []any {
 	plain := make([]any, len(args))
 	for i, arg := range args {
@@ -47,6 +47,7 @@ func values(args []driver.NamedValue) []any {
 	return plain
 }
 
+// namedValues is the inverse of executorArgs.
 func namedValues(args []any) []driver.NamedValue {
 	named := make([]driver.NamedValue, len(args))
 	for i, arg := range args {
@@ -139,7 +140,7 @@ func (c *innerConn) queryForApplication(ctx context.Context, query string, args 
 	return c.query(ctx, query, args, c.prefersPrepared || replacesPrepared && c.textRounds)
 }
 
-// boundedRows returns exec.ErrTooManyRows if a result has more rows than allowed. left is the number of rows still
+// boundedRows returns exec.ErrTooManyRows if a result has more rows than allowed. remaining is the number of rows still
 // allowed.
 type boundedRows struct {
 	*wrap.OwnedRows
@@ -161,7 +162,7 @@ type bufferedRows struct{ *wrap.KeptRows }
 func (r bufferedRows) Append(more exec.Rows) { r.KeptRows.Append(more.(bufferedRows).KeptRows) }
 
 // isSingleChange reports whether query is a single statement other than a SELECT or WITH. Only then may exec prefer a
-// cached prepared statement: a query whose rows nobody reads would stay open.
+// cached prepared statement, because a prepared query would stay open if its rows are not read.
 func (c *innerConn) isSingleChange(query string) bool {
 	d := c.res.source.Dialect.ID()
 	verb := sqlparse.Verb(d, query)

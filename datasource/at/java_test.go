@@ -25,7 +25,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// javaRecord is a row of undo_log that Java Seata 2.5.0 wrote, and the tables.
+// javaRecord holds the undo_log rows that Java Seata 2.5.0 wrote in one scenario, or the DDL of the tables.
 type javaRecord struct {
 	Scenario string   `json:"scenario"`
 	DDL      []string `json:"ddl"`
@@ -48,7 +48,7 @@ func javaRecords(t *testing.T, file string) (ddl []string, records []javaRecord)
 	for lines.Scan() {
 		var r javaRecord
 		if json.Unmarshal(lines.Bytes(), &r) != nil {
-			continue // a scenario of another shape, without records
+			continue // This scenario has a different format, and no undo records.
 		}
 		if len(r.DDL) > 0 {
 			ddl = r.DDL
@@ -61,7 +61,7 @@ func javaRecords(t *testing.T, file string) (ddl []string, records []javaRecord)
 	return ddl, records
 }
 
-// catalogue reads a table's schema.
+// catalogue adapts a sql.DB for reading a table's schema.
 type catalogue struct{ *sql.DB }
 
 func (c catalogue) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
@@ -72,8 +72,8 @@ func (c catalogue) Query(ctx context.Context, query string, args ...any) ([][]an
 	return wrap.ScanAll(rows)
 }
 
-// A branch that a Java service changed can be rolled back by a Go service on
-// the same database: exactly, including what Java itself loses.
+// A Go service can roll back a branch of a Java service on the same database. It restores the values exactly, including
+// details that Java's own rollback loses.
 func TestJavaBranchesAreUndone(t *testing.T) {
 	ddl, records := javaRecords(t, "undo-jackson.jsonl")
 	sameDDL, zipped := javaRecords(t, "undo-jackson-zip.jsonl")
@@ -106,7 +106,8 @@ func TestJavaBranchesAreUndone(t *testing.T) {
 	})
 }
 
-// rowsOf makes the tables hold the rows of one side of a record's images.
+// rowsOf fills the tables with the rows of a record's before or after images, as side selects, and returns the tables'
+// contents.
 func (e *env) rowsOf(record undo.Record, side func(undo.Entry) image.Image) string {
 	e.t.Helper()
 	e.run("DELETE FROM t_user")

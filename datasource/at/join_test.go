@@ -53,7 +53,8 @@ func TestALocalTransactionJoinsAtItsFirstStatement(t *testing.T) {
 	})
 }
 
-// Arguments are converted before their statement joins. A message of the outbox without its XID would leave too early.
+// A statement's arguments are converted before its local transaction joins the global transaction, but must still get
+// the XID. An outbox message without its XID would be sent too early.
 func TestTheFirstStatementGetsItsOwnXID(t *testing.T) {
 	for _, locks := range []bool{false, true} {
 		e := onSQLite(t, settings{config: func(c *at.Config) { c.GlobalLocks = locks }},

@@ -40,7 +40,7 @@ func TestChangesThroughJoins(t *testing.T) {
 	})
 }
 
-// Forms that people and their tools use for changes in bulk.
+// These are the forms of bulk changes that people and their tools commonly write.
 func TestBulkChangesThroughJoins(t *testing.T) {
 	checkEveryday(t, []everyday{
 		{"UPDATE product p JOIN (SELECT ? AS id, ? AS v UNION ALL SELECT ?, ? UNION ALL SELECT 3, 33) x ON x.id = p.id SET p.n = x.v", []any{1, 11, 2, 22}, onMySQLs},
@@ -95,8 +95,8 @@ func TestInsertsOfSelectedRows(t *testing.T) {
 	})
 }
 
-// A statement may delete rows of two tables that refer to each other, in the order that
-// suits it; they come back in the order that the reference allows.
+// One statement may delete rows of a parent and a child table in any order. A rollback must restore them in an order
+// that the foreign key allows.
 func TestRowsOfTwoTablesComeBackTogether(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE parent (id INT PRIMARY KEY, boss INT NULL, n INT, FOREIGN KEY (boss) REFERENCES parent (id))",
@@ -127,7 +127,7 @@ func TestRowsOfTwoTablesComeBackTogether(t *testing.T) {
 	})
 }
 
-// Only the rows that a statement changes are locked for other global transactions.
+// A join takes global locks only on the rows that it changes.
 func TestLocksOfJoinedRows(t *testing.T) {
 	ddl := append(stock[:len(stock):len(stock)], "CREATE TABLE want (id INT PRIMARY KEY, n INT)", "INSERT INTO want VALUES (1, 5), (2, 6)")
 	onMySQL(t, settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = time.Millisecond, time.Millisecond }}, ddl, func(t *testing.T, e *env) {
@@ -155,7 +155,8 @@ func TestLocksOfJoinedRows(t *testing.T) {
 	})
 }
 
-// A statement that changes more rows than it can name may also change one that has come since: its count tells, whatever it counts.
+// If a statement changes too many rows for AT to list their keys, it may also change a row that appeared after the
+// before image. The row count must reveal that, whether it counts found or changed rows.
 func TestRowsThatMoveInBulkAreNoticed(t *testing.T) {
 	s := settings{dsn: func(c *mysql.Config) { c.ClientFoundRows = true }, wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}
 	ddl := []string{

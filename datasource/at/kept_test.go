@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// preparing is a connector whose connections execute through prepared
-// statements only, and which counts these.
+// preparing is a connector whose connections execute only prepared statements. It counts the statements that were
+// prepared, and the statements that are still open.
 type preparing struct {
 	driver.Connector
 	prepared, open atomic.Int64
@@ -59,8 +59,8 @@ func (s countedStmt) Close() error {
 	return s.Stmt.Close()
 }
 
-// A connection prepares a statement once, keeps a bounded number of them, gives
-// up one that failed, and leaves none behind.
+// A connection prepares each statement once and caches a bounded number of statements. It drops a statement that has
+// failed, and closes all statements when it is closed.
 func TestStatementsAreKept(t *testing.T) {
 	s := settings{wrap: func(c driver.Connector) driver.Connector { return &preparing{Connector: c} }}
 	test := func(t *testing.T, e *env) {
@@ -93,16 +93,15 @@ func TestStatementsAreKept(t *testing.T) {
 		require.NoError(t, e.db.Close())
 		assert.Zero(t, p.open.Load())
 	}
-	// PostgreSQL's driver executes every text itself, and keeps statements itself.
+	// PostgreSQL is left out, because its driver executes texts directly and has its own statement cache.
 	onMySQL(t, s, stock, test)
 	t.Run("SQLite", func(t *testing.T) { test(t, onSQLite(t, s, stock...)) })
 }
 
-// A text means what it would mean if it were prepared anew, whatever the
-// application did to its session.
+// A cached statement must behave as if it had just been prepared, however the application has changed its session.
 func TestKeptStatementsFollowTheSession(t *testing.T) {
 	onMySQL(t, settings{dsn: func(c *mysql.Config) { c.MultiStatements = true }}, nil, func(t *testing.T, e *env) {
-		e.db.SetMaxIdleConns(-1) // each session is a new one
+		e.db.SetMaxIdleConns(-1) // Use a new session for each case.
 		for _, change := range []string{
 			"SET SESSION sql_mode = 'PIPES_AS_CONCAT'", "\n set session sql_mode = 'PIPES_AS_CONCAT'", "/*!50000 SET sql_mode = 'PIPES_AS_CONCAT' */",
 			"SELECT 1; SET sql_mode = 'PIPES_AS_CONCAT'", "USE information_schema",
@@ -123,7 +122,7 @@ func TestKeptStatementsFollowTheSession(t *testing.T) {
 	})
 }
 
-// MySQL 8 rounds a text as a float if the statement has once been given a float.
+// MySQL 8 rounds a text argument like a float if the prepared statement has ever been executed with a float.
 func TestKeptStatementsDoNotConvertArguments(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, _ := e.global()

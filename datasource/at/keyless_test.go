@@ -86,7 +86,7 @@ func TestInsertsWithoutAKey(t *testing.T) {
 	})
 }
 
-// The search for the skipped row has no key to select.
+// AT searches for a row that an INSERT has skipped. That must also work for a table that has no key to select.
 func TestSkippedInsertWithoutAKey(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE tagged (n INT UNIQUE)", "INSERT INTO tagged VALUES (1)")
 	for _, conflict := range []string{"DO NOTHING", "(n) DO NOTHING RETURNING n"} {
@@ -109,7 +109,7 @@ func TestEqualRowsOfConcurrentTransactions(t *testing.T) {
 	onEachServer(t, settings{}, paid[:1], func(t *testing.T, e *env) {
 		const insert = "INSERT INTO paid (acct) VALUES (1), (1)"
 		var uncommitted *sql.Tx
-		if e.dialect != schema.SQLite { // a scan with locks would wait for it
+		if e.dialect != schema.SQLite { // A locking scan would wait for this uncommitted insert.
 			var err error
 			uncommitted, err = e.plain.Begin()
 			require.NoError(t, err)
@@ -160,7 +160,8 @@ func TestRowsWithoutAKeyThatOthersChange(t *testing.T) {
 	})
 }
 
-// Each value is undone beside the others, which the column takes for equal or cannot compare.
+// The rollback of each value must leave the other values alone, even if the column treats them as equal or cannot
+// compare them.
 func TestRowsWithoutAKeyAreComparedExactly(t *testing.T) {
 	columns := map[schema.Dialect]map[string][]string{
 		schema.PostgreSQL: {
@@ -194,8 +195,8 @@ func TestRowsWithoutAKeyAreComparedExactly(t *testing.T) {
 	})
 }
 
-// MySQL does not return the new row, so AT works out what each column makes of a value. The long form offers every value to
-// every column, in each mode; AT may refuse those that are listed for other columns.
+// MySQL does not return the inserted row, so AT computes how each column converts a value. With -long, the test tries
+// every value in every column and in each mode. AT may refuse the values that are listed for other columns.
 func TestValuesThatMySQLConverts(t *testing.T) {
 	moment := time.Date(2020, 12, 31, 23, 59, 59, 999_600_000, time.UTC)
 	columns := map[string][]any{

@@ -39,13 +39,13 @@ func openMySQL(t *testing.T, dsn string, s settings, ddl []string) *env {
 	return open(t, schema.MySQL, inner, plain, s, ddl)
 }
 
-// sorted returns a table's rows, whatever their order.
+// sorted returns a table's rows as sorted lines, so that they can be compared regardless of their order.
 func (e *env) sorted(table string) []string {
 	e.t.Helper()
 	return slices.Sorted(strings.Lines(e.dump("SELECT * FROM " + table)))
 }
 
-// undone runs a statement that must change a table, and rolls it back.
+// undone runs a statement that must change a table, rolls it back, and checks that the table is restored.
 func (e *env) undone(table, statement string, args ...any) {
 	e.t.Helper()
 	before := e.sorted(table)
@@ -98,7 +98,7 @@ func TestAUniqueIndexAsTheKey(t *testing.T) {
 			e.fails(ctx, rm.ErrLockConflict, "UPDATE link SET c = 8")
 			e.fails(ctx, rm.ErrLockConflict, "SELECT c FROM link FOR UPDATE")
 		}
-		// Work that is never undone may change such a key.
+		// Work outside of global transactions is never undone, so it may change a unique index that serves as the key.
 		e.fails(local, rm.ErrLockConflict, "UPDATE link SET a = a + 1")
 		e.exec(local, "UPDATE link SET a = a + 1 WHERE b = 2")
 		e.exec(local, "UPDATE link SET a = 5 WHERE b = 2")
@@ -127,7 +127,7 @@ func TestAMigrationGivesATableAnotherKey(t *testing.T) {
 			first.exec(ctx, "INSERT INTO link VALUES (3, 3, 3, 3)")
 			e.run(migration)
 
-			// It also takes over phase two.
+			// The second data source also takes over phase two.
 			second := e.again(settings{config: func(c *at.Config) { hurried.config(c); c.Coordinator = first.tc }})
 			other, _ := first.global()
 			second.fails(other, rm.ErrLockConflict, "DELETE FROM link WHERE b = 1")
@@ -144,7 +144,7 @@ func TestAMigrationGivesATableAnotherKey(t *testing.T) {
 func TestIndexesThatAreNoKeys(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE t (a INT NOT NULL, b INT UNIQUE, c INT NOT NULL UNIQUE DEFERRABLE)",
 		"CREATE UNIQUE INDEX ON t (a) WHERE a > 1", "CREATE UNIQUE INDEX ON t ((a + c))", "INSERT INTO t VALUES (1, 1, 1), (1, 2, 2)")
-	_, err := e.plain.Exec("CREATE UNIQUE INDEX CONCURRENTLY ON t (a)") // which leaves an invalid one
+	_, err := e.plain.Exec("CREATE UNIQUE INDEX CONCURRENTLY ON t (a)") // This fails, and leaves an invalid index.
 	require.Error(t, err)
 	ctx, _ := e.global()
 	e.fails(ctx, meta.ErrNoPrimaryKey, "DELETE FROM t")
@@ -155,7 +155,7 @@ func TestKeysFromColumnDefaults(t *testing.T) {
 	onEachServer(t, settings{}, ddl, func(t *testing.T, e *env) {
 		e.undone("seen", "INSERT INTO seen (n) VALUES (1), (?)", 2)
 		if strings.Contains(t.Name(), "oldest") {
-			return // it has no other computed defaults
+			return // The oldest MySQL supports no other computed defaults.
 		}
 		e.run("CREATE TABLE doc (id " + map[schema.Dialect]string{
 			schema.MySQL: "BINARY(16) DEFAULT (UNHEX(REPLACE(UUID(),'-','')))", schema.SQLite: "BLOB DEFAULT (randomblob(16))",

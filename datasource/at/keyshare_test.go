@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// An open order holds a KEY SHARE lock on its stock row, and in a busy shop there is always one. What plain SQL does
-// beside it, both phases of AT must do too.
+// An uncommitted order holds a KEY SHARE lock on its stock row, and a busy shop always has an uncommitted order. If
+// that lock does not block a statement in plain SQL, it must not block either phase of AT.
 func TestOpenOrdersBlockNeitherPhase(t *testing.T) {
 	e := onPostgres(t, settings{urlSuffix: "&lock_timeout=2s"},
 		"CREATE TABLE shelf (id int PRIMARY KEY)", "INSERT INTO shelf VALUES (1)",

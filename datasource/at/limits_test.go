@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// A change that is too large for the coordinator is refused before it is made, and names the
-// limit; what else the local transaction does is not lost.
+// A change that is too large for the coordinator is refused before it runs, with an error that names the limit. The
+// local transaction's other changes are not lost.
 func TestTooLargeChangesAreRefusedFirst(t *testing.T) {
 	const batches, rows = 4, 1000
 	long := strings.Repeat("桥", 755) // 9 MB of keys in all
@@ -51,7 +51,7 @@ func TestTooLargeChangesAreRefusedFirst(t *testing.T) {
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "DELETE FROM wide")
 		require.ErrorContains(t, err, "8 MiB")
-		if e.dialect == schema.PostgreSQL { // which shows the rows when they are deleted
+		if e.dialect == schema.PostgreSQL { // PostgreSQL returns the rows only as it deletes them.
 			require.ErrorIs(t, tx.Commit(), at.ErrMustRollBack)
 		} else {
 			require.NoError(t, tx.Commit())

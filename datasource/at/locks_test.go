@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// countAttempts lets each registration be seen, and acts on the n-th.
+// countAttempts counts the registration attempts, and calls act at the n-th attempt.
 func countAttempts(e *env, n int64, act func()) *atomic.Int64 {
 	var attempts atomic.Int64
 	e.tc.registering = func(context.Context, rm.Registration) error {
@@ -29,22 +29,22 @@ func countAttempts(e *env, n int64, act func()) *atomic.Int64 {
 	return &attempts
 }
 
-// A single statement waits without local locks, and runs again whole: what it
-// computes and records is taken from the rows as the holder left them.
+// An autocommit statement waits without database locks, and then runs again from the start. Its result and its images
+// are based on the rows as the lock's holder left them.
 func TestASingleStatementWaitsForTheHolder(t *testing.T) {
 	cases := map[string]string{
 		"insert": "INSERT INTO stock (id, n) VALUES (4, 1)", "update": "UPDATE stock SET n = n + 1 WHERE id IN (1, 2)", "delete": "DELETE FROM stock WHERE id = 1",
 	}
 	onEachDialect(t, settings{config: func(c *at.Config) { c.LockWait = time.Minute }}, stock, func(t *testing.T, e *env) {
 		each(t, e, cases, func(t *testing.T, name, statement string) {
-			e.tc.failFast = true // without local locks this is no reason to give up
+			e.tc.failFast = true // A statement that holds no database locks must still keep waiting.
 			e.tc.hold("other", e.id, "stock:1,4")
 			attempts := countAttempts(e, 3, func() { e.tc.release("other") })
 			var once sync.Once
 			var holder sync.WaitGroup
 			registering := e.tc.registering
 			e.tc.registering = func(ctx context.Context, r rm.Registration) error {
-				// The local lock goes with the attempt: the holder's rollback gets through.
+				// The database lock is released when the attempt ends, so the holder's rollback can proceed.
 				once.Do(func() {
 					holder.Go(func() {
 						_, err := e.plain.Exec("UPDATE stock SET note = 'by the holder' WHERE id = 1")
@@ -85,8 +85,8 @@ func TestASingleStatementGivesUp(t *testing.T) {
 	})
 }
 
-// An explicit transaction keeps its local locks and waits shortly; on SQLite
-// not at all. It ends rolled back, its connection clean.
+// An explicit transaction keeps its database locks and waits briefly. On SQLite it does not wait at all. If it fails,
+// it is rolled back and leaves its connection clean.
 func TestAnExplicitTransactionHoldsOn(t *testing.T) {
 	onEachDialect(t, settings{config: func(c *at.Config) { c.HoldWait = time.Minute }}, stock, func(t *testing.T, e *env) {
 		e.tc.hold("other", e.id, "stock:1")
@@ -145,7 +145,8 @@ func TestAnExplicitTransactionGivesUp(t *testing.T) {
 	})
 }
 
-// In a deadlock of global transactions, a local transaction that runs again meets it again.
+// A deadlock of global transactions is reported at once, because repeating the local transaction would only run into it
+// again.
 func TestADeadlockOfGlobalTransactionsIsToldAtOnce(t *testing.T) {
 	onEachDialect(t, settings{config: func(c *at.Config) { c.LockWait = time.Hour }}, stock, func(t *testing.T, e *env) {
 		deadlock := &rm.LockConflict{Holder: "other", Deadlock: true, Message: "T1 waits for T2"}
@@ -160,7 +161,7 @@ func TestADeadlockOfGlobalTransactionsIsToldAtOnce(t *testing.T) {
 	})
 }
 
-// Wherever the coordinator fails, nothing is left behind.
+// If the registration fails, no change and no undo record is left behind, with or without an explicit transaction.
 func TestRegistrationFails(t *testing.T) {
 	onEachDialect(t, settings{}, stock, func(t *testing.T, e *env) {
 		e.tc.registering = func(context.Context, rm.Registration) error { return rm.ErrUnavailable }
@@ -179,8 +180,8 @@ func TestRegistrationFails(t *testing.T) {
 	})
 }
 
-// Wherever the caller's context ends, the statement fails with its error and
-// the connection goes back clean or not at all.
+// Whenever the caller's context ends, the statement fails with the context's error. The connection either returns to
+// the pool clean, or is closed.
 func TestCancellation(t *testing.T) {
 	cases := map[string]func(e *env, cancel context.CancelFunc){
 		"before":            func(_ *env, cancel context.CancelFunc) { cancel() },
@@ -240,7 +241,7 @@ func TestCancellationWhileTheDatabaseBlocks(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		blocker, err := e.plain.Begin()
 		require.NoError(t, err)
-		defer func() { _ = blocker.Rollback() }() // for a test that fails before
+		defer func() { _ = blocker.Rollback() }() // in case the test fails early
 		_, err = blocker.Exec("UPDATE stock SET n = n + 1 WHERE id = 1")
 		require.NoError(t, err)
 		ctx, _ := e.global()
@@ -255,8 +256,8 @@ func TestCancellationWhileTheDatabaseBlocks(t *testing.T) {
 	})
 }
 
-// After a deadlock MySQL has rolled the transaction back: what follows must
-// not run as if it were protected. A query is told of the deadlock while its rows are read.
+// After a deadlock, MySQL has rolled the transaction back, so later statements must not run as if they were protected.
+// A query gets the deadlock error while its rows are being read.
 func TestADeadlockEndsTheTransaction(t *testing.T) {
 	last := map[string]func(tx *sql.Tx) error{
 		"change": func(tx *sql.Tx) error {
@@ -277,8 +278,9 @@ func TestADeadlockEndsTheTransaction(t *testing.T) {
 			require.NoError(t, err)
 			other, err := e.plain.Begin()
 			require.NoError(t, err)
-			defer func() { _ = other.Rollback() }() // for a test that fails before
-			// The other has changed more, so the server gives ours up.
+			defer func() { _ = other.Rollback() }() // in case the test fails early
+			// The other transaction changes more rows, so the server chooses the tested transaction as the deadlock
+			// victim.
 			_, err = other.Exec("UPDATE stock SET n = n + 1, note = 'much' WHERE id IN (2, 3)")
 			require.NoError(t, err)
 			_, err = other.Exec("INSERT INTO stock (id) VALUES (10), (11), (12), (13)")
@@ -303,8 +305,8 @@ func TestADeadlockEndsTheTransaction(t *testing.T) {
 	})
 }
 
-// Many transactions on a few rows: every one ends, no change is lost or kept
-// wrongly.
+// When many transactions compete for a few rows, all of them finish. No committed change is lost, and no rolled-back
+// change remains.
 func TestManyTransactionsOnTheSameRows(t *testing.T) {
 	onEachDatabase(t, settings{config: func(c *at.Config) { c.LockWait = time.Minute; c.BusyWait = time.Minute }}, stock, func(t *testing.T, e *env) {
 		const workers, each = 4, 10
@@ -339,8 +341,8 @@ func TestManyTransactionsOnTheSameRows(t *testing.T) {
 	})
 }
 
-// What another global transaction commits locally while the locks of a SELECT … FOR UPDATE are looked up is not decided: the SELECT
-// must not show it.
+// Another global transaction may commit a row locally while AT checks the locks of a SELECT … FOR UPDATE. That change
+// is still undecided, so the SELECT must not return it.
 func TestSelectForUpdateShowsNoRowThatItDidNotCheck(t *testing.T) {
 	ddl := append(stock[:len(stock):len(stock)], "CREATE VIEW shown AS SELECT id, n FROM stock")
 	onMySQL(t, settings{config: func(c *at.Config) { c.HoldWait = time.Millisecond }}, ddl, func(t *testing.T, e *env) {

@@ -16,7 +16,7 @@ import (
 // migration is DDL that another program runs while the data source has the table acct in its cache, and the statement
 // that follows it. Statements are separated by " / ".
 type migration struct {
-	// ddl is for each dialect that has none of its own. Without any, the case does not apply.
+	// ddl is used for each dialect whose own field is empty. If both are empty, the case is skipped for that dialect.
 	ddl, mysql, postgres, sqlite string
 	statement                    string
 	// refused is a part of the error, if the statement must be refused.
@@ -86,7 +86,7 @@ func (e *env) migrate(ddl string) {
 	}
 }
 
-// beforeMigration makes the tables anew, and has the data source change them.
+// beforeMigration recreates the tables, and changes them through the data source so that their definitions are cached.
 func (e *env) beforeMigration() {
 	e.migrate("DROP TABLE IF EXISTS line / DROP TABLE IF EXISTS card / DROP TABLE IF EXISTS acct / " +
 		"CREATE TABLE acct (id INT PRIMARY KEY, n FLOAT4, note VARCHAR(20)) / CREATE TABLE line (id INT, parent INT) / " +
@@ -185,7 +185,7 @@ func TestAForeignKeyThatIsYoungerThanTheSnapshot(t *testing.T) {
 		e.run("ALTER TABLE line ADD FOREIGN KEY (parent) REFERENCES acct (id) ON DELETE CASCADE")
 		if _, err := tx.ExecContext(ctx, migrationDelete); err == nil {
 			require.NoError(t, tx.Commit())
-		} else { // InnoDB refuses to read a table that was copied after the snapshot
+		} else { // InnoDB refuses to read a table that was rebuilt after the snapshot began.
 			require.ErrorContains(t, err, "Table definition has changed")
 			require.NoError(t, tx.Rollback())
 		}

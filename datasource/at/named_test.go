@@ -12,9 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// These tests are about AT's own search for the rows that a statement names and misses.
+// These tests cover AT's search for rows that a statement names by key but does not change.
 
-// inEachPosition calls test with the statements that precede another one in its local transaction. Nil stands for autocommit.
+// inEachPosition calls test for each position that a statement can have in its local transaction. earlier lists the
+// preceding statements, and is nil for autocommit.
 func inEachPosition(test func(name string, earlier []string)) {
 	test("autocommit", nil)
 	test("first", []string{})
@@ -78,7 +79,8 @@ func TestRoundTripsDoNotGrowWithTheMissedValues(t *testing.T) {
 	testenv.Together(t, parts)
 }
 
-// PostgreSQL compares such a value without an error, but refuses to convert it to the column's type.
+// PostgreSQL compares a column with an out-of-range value without an error, but refuses to convert that value to the
+// column's type.
 func TestAValueThatItsColumnCannotHoldMatchesNothing(t *testing.T) {
 	e := onPostgres(t, settings{asWritten: true}, append([]string{
 		"CREATE DOMAIN positive AS INT CHECK (VALUE > 0)",

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Tenants have schemas of their own, and each transaction chooses one.
+// Each tenant has a separate schema, and each transaction selects a schema through search_path.
 func TestSearchPath(t *testing.T) {
 	ddl := []string{}
 	for _, tenant := range []string{"one", "two"} {
@@ -41,7 +41,7 @@ func TestSearchPath(t *testing.T) {
 	assert.Equal(t, "1|public\n", e.dump("SELECT * FROM bill"))
 }
 
-// A temporary table is the session's own, also one that hides another table.
+// A temporary table is private to its session, even if it hides a real table.
 func TestTemporaryTables(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -84,7 +84,8 @@ func TestTemporaryTables(t *testing.T) {
 	})
 }
 
-// Phase two would look for the rows and for the undo record in the data source's own database, and find nothing to undo.
+// AT refuses changes after a USE of another database. Phase two would look for the rows and the undo record in the data
+// source's database, and find nothing to undo.
 func TestUseOfAnotherDatabase(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		own := strings.TrimSpace(e.dump("SELECT DATABASE()"))

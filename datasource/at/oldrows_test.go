@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Some rows could not be written anew under the session's sql_mode. They go
-// back all the same, exactly as they were.
+// The session's sql_mode may forbid writing the values of old rows, such as zero dates. A rollback must still restore
+// these rows exactly.
 func TestRowsOfOldAreRestored(t *testing.T) {
 	for _, mode := range []string{"TRADITIONAL", "STRICT_TRANS_TABLES,NO_ZERO_DATE,NO_ZERO_IN_DATE,ANSI_QUOTES,NO_BACKSLASH_ESCAPES", ""} {
 		t.Run(mode, func(t *testing.T) {

@@ -49,7 +49,7 @@ func TestRoundTripsWithEachKindOfArgument(t *testing.T) {
 				for i := range args {
 					statement = strings.Replace(statement, "?", fmt.Sprint("$", i+1), 1)
 				}
-				if strings.Contains(statement, "email") { // only a primary key saves the trip of the before image
+				if strings.Contains(statement, "email") { // Only a primary key saves the round trip for the before image.
 					expected++
 				}
 			}
@@ -107,7 +107,7 @@ func TestResultsOfStatementsThatTravelWithTheirImages(t *testing.T) {
 			"UPDATE %a SET n = 2 WHERE id IN (1, 2, 99)", "UPDATE %a SET id = 1, n = 8 WHERE id = 1", "UPDATE %a SET n = 0 WHERE id = 1 AND n < 0",
 			"UPDATE %a SET n = LAST_INSERT_ID(n + 1) WHERE id = 1", "DELETE FROM %a WHERE id IN (2, 99)",
 			"SET auto_increment_increment = 5", "INSERT INTO %a (n) VALUES (1), (2), (3)",
-			// The session's last generated key names another row than the new one.
+			// After this INSERT, the session's last generated key belongs to a different row than the new row.
 			"SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'", "INSERT INTO %a VALUES (0, 9)",
 		} {
 			bare, err := e.plain.Exec(strings.Replace(statement, "%", "bare_", 1))
@@ -122,12 +122,13 @@ func TestResultsOfStatementsThatTravelWithTheirImages(t *testing.T) {
 	})
 }
 
-// The schema check travels with the statement, which has therefore run when AT learns of a migration.
+// The schema check is sent together with the statement, so the statement has already run when AT learns of a migration.
 func TestAStatementThatRanBeforeItsSchemaCheck(t *testing.T) {
 	onMySQL(t, settings{}, []string{"CREATE TABLE other (id INT PRIMARY KEY)"}, func(t *testing.T, e *env) {
 		tables := 0
 		for _, first := range []bool{true, false} {
-			// after runs an UPDATE in a transaction that also inserts into the other table.
+			// after applies a migration, and then runs an UPDATE in a transaction that also inserts into the table
+			// "other".
 			after := func(migration string) (x, table string, err, commitErr error) {
 				tables++
 				table = fmt.Sprint("t", tables)
@@ -175,7 +176,8 @@ func TestAStatementThatRanBeforeItsSchemaCheck(t *testing.T) {
 	})
 }
 
-// The before image passes the place of row 1 and waits for row 2. Meanwhile row 1 appears, or the query is killed.
+// The query for the before image finds no row 1, and waits for row 2. In the meantime row 1 is inserted, or the query
+// is killed.
 func TestWhatHappensWhileAStatementTravels(t *testing.T) {
 	ddl := []string{"CREATE TABLE t (id INT PRIMARY KEY, n INT)", "CREATE TABLE other (id INT PRIMARY KEY)"}
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
@@ -229,7 +231,8 @@ func TestWhatHappensWhileAStatementTravels(t *testing.T) {
 	})
 }
 
-// rewriting is a connection that replaces a piece of what it sends by another of the same length.
+// rewriting is a network connection that replaces from with to in the data that it sends. Both must have the same
+// length.
 type rewriting struct {
 	*net.TCPConn
 	from, to string
@@ -264,7 +267,7 @@ func TestAFailureBehindTheStatementLeavesNoChangeWithoutAnImage(t *testing.T) {
 				}
 				require.NoError(t, tx.Commit())
 				require.Equal(t, "1\n2\n", e.dump("SELECT n FROM t"))
-				deleting, y := e.global() // the count of a DELETE has a query of its own
+				deleting, y := e.global() // A DELETE uses a separate query for its row count.
 				e.run("INSERT INTO t VALUES (9, 9)")
 				_, err = e.db.ExecContext(deleting, "DELETE FROM t WHERE id = 9")
 				require.Equal(t, name == "count", err != nil, "%v", err)
@@ -276,7 +279,8 @@ func TestAFailureBehindTheStatementLeavesNoChangeWithoutAnImage(t *testing.T) {
 	}
 }
 
-// The session's last generated key then names an older row, which a rollback must not delete.
+// If a hidden trigger assigns the key, the session's last generated key belongs to an older row. A rollback must not
+// delete that row.
 func TestAHiddenTriggerThatAssignsTheGeneratedKey(t *testing.T) {
 	e := withHiddenTriggers(t, "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, n INT)",
 		"CREATE TRIGGER numbers BEFORE INSERT ON t FOR EACH ROW SET NEW.id = NEW.n")
@@ -288,7 +292,7 @@ func TestAHiddenTriggerThatAssignsTheGeneratedKey(t *testing.T) {
 	require.Equal(t, "1\n", e.dump("SELECT id FROM t"))
 }
 
-// The statement travels with its schema check, so it has fired the trigger when AT learns of that.
+// The statement is sent together with its schema check, so it has already fired the new trigger when AT learns of it.
 func TestANewTriggerThatWritesToMyISAMIsReported(t *testing.T) {
 	onMySQL(t, settings{}, append(stock, "CREATE TABLE trail (n INT) ENGINE = MyISAM"), func(t *testing.T, e *env) {
 		const update = "UPDATE stock SET n = n + 1 WHERE id = 1"

@@ -40,7 +40,7 @@ func TestImagesDoNotDependOnMySQLOptions(t *testing.T) {
 		e.in(t).exec(t.Context(), "SET NAMES utf8mb4")
 		ctx, _ := e.global()
 		e.exec(ctx, "INSERT INTO trail SELECT id FROM flag WHERE id = 1")
-		if _, err := e.db.ExecContext(ctx, "INSERT INTO trail SELECT state FROM flag"); err != nil { // without RETURNING
+		if _, err := e.db.ExecContext(ctx, "INSERT INTO trail SELECT state FROM flag"); err != nil { // The server has no RETURNING.
 			require.ErrorIs(t, err, sqlparse.ErrUnsupported)
 		} else {
 			require.Equal(t, "-7\n1\n2\n", e.dump("SELECT * FROM trail ORDER BY 1"))

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// On the way back the rows of one statement pass the same unique and foreign
-// keys as on the way there, in the reverse order.
+// A rollback restores the rows of one statement in reverse order, so that each step satisfies the same unique and
+// foreign keys as the original change did.
 func TestRowsAreUndoneInReverse(t *testing.T) {
 	for name, c := range map[string]struct {
 		ddl       []string
@@ -33,8 +33,8 @@ func TestRowsAreUndoneInReverse(t *testing.T) {
 	}
 }
 
-// SQLite looks at foreign keys when a statement ends: one DELETE may take a
-// tree as a whole, and the rollback's INSERTs have to put it back row by row.
+// SQLite checks foreign keys at the end of a statement, so one DELETE can remove a whole tree. The rollback must insert
+// the tree again row by row.
 func TestRowsThatReferToEachOtherAreRestored(t *testing.T) {
 	e := onSQLite(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"},
 		"CREATE TABLE t (id INTEGER PRIMARY KEY, up INT REFERENCES t (id))", "INSERT INTO t VALUES (1, NULL), (2, 1), (3, 2)")

@@ -45,7 +45,8 @@ func (e *env) dumpGoods() string {
 	return e.dump("SELECT * FROM goods ORDER BY id") + e.dump("SELECT * FROM offer ORDER BY id") + e.dump("SELECT * FROM tag")
 }
 
-// branchThenOutside runs statements as one branch, and then another one outside of global transactions.
+// branchThenOutside runs statements, separated by semicolons, as one branch. It then runs the statement outside without
+// a global transaction, and returns the branch.
 func (e *env) branchThenOutside(statements, outside string) rm.Branch {
 	ctx, x := e.global()
 	defer e.tc.release(x)
@@ -63,7 +64,8 @@ func (e *env) branchThenOutside(statements, outside string) rm.Branch {
 	return e.tc.branchesOf(x)[0]
 }
 
-// rollBackWith returns the hazards of a rollback, and why it has stopped for an operator.
+// rollBackWith rolls back a branch with the given flags. It returns the reported hazards, and the error's text if the
+// rollback has stopped for an operator.
 func (e *env) rollBackWith(b rm.Branch, flags ...ext.BranchFlag) (hazards []hazard.Counted, stopped string) {
 	for _, f := range flags {
 		b.ApplicationData = f.AddTo(b.ApplicationData)
@@ -158,7 +160,8 @@ func TestOutsideWriterIsNotBlamedForATrigger(t *testing.T) {
 	require.Equal(t, want, e.dumpGoods())
 }
 
-// The error of a service without the setting names it if, and only if, a service with it rolls back the same record.
+// The error of a service without CompareChangedOnly mentions that setting if, and only if, a service with the setting
+// can roll back the same record.
 func TestOutsideWriterChangesOtherColumns(t *testing.T) {
 	const reprice = "UPDATE goods SET price = 6"
 	onEachDatabase(t, enforcingKeys, goods, func(t *testing.T, e *env) {

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// The rows of a partitioned table are changed and restored like those of others.
+// The rows of a partitioned table are changed and restored like the rows of any other table.
 func TestPartitionedTables(t *testing.T) {
 	check := func(t *testing.T, e *env, statements ...string) {
 		e.run("INSERT INTO visit VALUES (1, 1, 'a'), (2, 11, 'b'), (3, 21, 'c')")
@@ -42,7 +42,7 @@ func TestPartitionedTables(t *testing.T) {
 			"WITH changed AS (UPDATE visit SET note = 'w' WHERE day > 5 RETURNING id) SELECT * FROM changed",
 			"UPDATE visit SET note = 'r' WHERE random() < 2")
 
-		// A partition under its own name holds the same rows.
+		// A row has the same global lock whether a statement names its partition or the parent table.
 		ctx, x := e.global()
 		e.exec(ctx, "UPDATE visit_c SET note = 'x' WHERE id = 2")
 		other, _ := e.global()
@@ -52,7 +52,7 @@ func TestPartitionedTables(t *testing.T) {
 	})
 }
 
-// A column that no image can hold hinders only the statements that change it.
+// If images cannot hold a column's values, AT refuses only the statements that change that column.
 func TestColumnsThatNoImageHolds(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE place (id INT PRIMARY KEY, name TEXT, at POINT, price MONEY, weights FLOAT8[])",
 		"INSERT INTO place VALUES (1, 'a', '(1,2)', '1.50', '{0.1,2}')")

@@ -29,14 +29,16 @@ func (c *exhaustible) Connect(ctx context.Context) (driver.Conn, error) {
 	return c.faulty.Connect(ctx)
 }
 
-// These upserts cannot be guarded, and their counts are the same with another session's rows as without.
+// These upserts cannot be guarded. Their row counts are the same whether or not they conflict with another session's
+// new rows.
 var unguardedUpserts = []string{
 	"REPLACE INTO stock VALUES (1, 1, 'x'), (9, 90, 'new')",
 	"INSERT IGNORE INTO stock VALUES (8, 80, 'x'), (9, 1, 'x') ON DUPLICATE KEY UPDATE n = VALUES(n)",
 	"INSERT IGNORE INTO stock VALUES (1, 1, 'x'), (8, 80, 'x'), (9, 1, 'x') ON DUPLICATE KEY UPDATE n = VALUES(n)",
 }
 
-// upsertAlone runs a statement on the only connection that the server grants, if scarce, and rolls it back globally.
+// upsertAlone runs a statement, and rolls it back globally. If scarce is set, the server refuses further connections
+// while the statement runs.
 func upsertAlone(e *env, level sql.IsolationLevel, statement string, scarce bool) error {
 	ctx, x := e.global()
 	defer e.tc.rollback(x)
@@ -56,7 +58,7 @@ func exhaustibleServer(c driver.Connector) driver.Connector {
 	return &exhaustible{faulty: &faulty{Connector: c}}
 }
 
-// CountsFound says what the DSN asks for, as the connector of at.NewMySQL does.
+// CountsFound reports the DSN's clientFoundRows setting, as the connector of at.NewMySQL does.
 func (*exhaustible) CountsFound() bool { return false }
 
 func TestAnUpsertProvesItsNewRowsWithoutASecondConnection(t *testing.T) {
@@ -90,7 +92,7 @@ func TestAnUpsertProvesItsNewRowsWithoutASecondConnection(t *testing.T) {
 	})
 }
 
-// The trigger's updates look like those of foreign rows, so a second connection must tell them apart.
+// The trigger's updates look like updates of another session's rows, so AT needs a side connection to distinguish them.
 func TestAnUpsertWhoseTriggerUpdatesRows(t *testing.T) {
 	ddl := append([]string{"CREATE TABLE tally (n INT)", "INSERT INTO tally VALUES (0)"}, stock...)
 	onMySQL(t, settings{

@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// A row that others changed is never overwritten: the rollback names it and
-// gives up for good, and all of the branch stays as it is.
+// A rollback never overwrites a row that another writer has changed. It names the row in its error, fails permanently,
+// and undoes no part of the branch.
 func TestDirtyRowsAreReportedAndLeft(t *testing.T) {
 	cases := map[string]struct{ statement, foreign, want, row string }{
 		"updated":                 {"UPDATE stock SET n = 11 WHERE id <= 2", "UPDATE stock SET n = 12 WHERE id = 2", "table stock, row id=2, column n: expected 11, found 12", "table stock, row id=2: n before 20, after 11, found 12"},
@@ -56,7 +56,7 @@ func TestDirtyRowsAreReportedAndLeft(t *testing.T) {
 	})
 }
 
-// Rows that somebody put back by hand are no obstacle.
+// A rollback succeeds if its rows have already been restored by hand.
 func TestRowsThatAreBackAlready(t *testing.T) {
 	onEachDialect(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -73,8 +73,8 @@ func TestRowsThatAreBackAlready(t *testing.T) {
 	})
 }
 
-// A rollback may come twice, before phase one, or for a branch that never was.
-// Phase one cannot commit after it.
+// A rollback request may arrive twice, before phase one, or for a branch that never existed. Phase one must not be able
+// to commit after that rollback.
 func TestRollbackBeforePhaseOne(t *testing.T) {
 	onEachDialect(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -85,7 +85,7 @@ func TestRollbackBeforePhaseOne(t *testing.T) {
 		late = rm.Branch{XID: x, ID: 1, Type: protocol.TypeAT, ResourceID: e.id}
 		for range 2 {
 			status, err := e.connector.Resource().Rollback(t.Context(), late)
-			if e.dialect == schema.SQLite && err != nil { // the open transaction holds the file
+			if e.dialect == schema.SQLite && err != nil { // The open transaction locks the database file.
 				require.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)
 				require.NoError(t, tx.Rollback())
 				status, err = e.connector.Resource().Rollback(t.Context(), late)
@@ -159,7 +159,7 @@ func TestRecordsThatCannotBeUndone(t *testing.T) {
 	})
 }
 
-// Orders for one branch that arrive at the same time end in the same state.
+// Concurrent rollback requests for one branch have the same result as a single request.
 func TestConcurrentRollbacks(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -193,8 +193,7 @@ func TestOldUndoRecordsAreDeleted(t *testing.T) {
 	})
 }
 
-// Java writes and reads the same record: ours is in Java's form, quoted table
-// name and all.
+// Java must be able to read AT's undo record, so the record has Java's format, including the quoted table name.
 func TestTheRecordIsInJavasForm(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -212,8 +211,7 @@ func TestTheRecordIsInJavasForm(t *testing.T) {
 	})
 }
 
-// Undoing one branch looks at its record only: a lock on another record is no
-// obstacle.
+// A rollback reads only its own branch's undo record, so a lock on another record does not block it.
 func TestRollbackTouchesItsOwnRecordOnly(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -233,7 +231,8 @@ func TestRollbackTouchesItsOwnRecordOnly(t *testing.T) {
 	})
 }
 
-// Another session that holds a row does not hold up a rollback, nor its connection, for ever.
+// If another session keeps a row locked, the rollback times out, instead of waiting and occupying its connection
+// forever.
 func TestARollbackDoesNotWaitForARowLockWithoutEnd(t *testing.T) {
 	check := func(t *testing.T, e *env) {
 		ctx, x := e.global()

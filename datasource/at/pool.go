@@ -83,8 +83,8 @@ type connPool struct {
 	mu    sync.Mutex
 	inUse int
 	idle  []*physical
-	// urgent and others are FIFO queues of callers that wait for a slot. urgent has the transactions that hold global
-	// locks. It is served first, because other transactions may be waiting for those locks.
+	// holderQueue and otherQueue are FIFO queues of callers that wait for a slot. holderQueue has the transactions that
+	// hold global locks. It is served first, because other transactions may be waiting for those locks.
 	urgent, others []chan *physical
 }
 
@@ -95,14 +95,17 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 	if p.inUse < p.limit {
 		defer p.mu.Unlock()
 		found := p.takeIdle(func(c *physical) bool { return c.owner == nil })
+		// Take a session that another connection owns only if there is no room to open a new one.
 		if found == nil && p.inUse+len(p.idle) == p.limit {
 			found = p.takeIdle(func(*physical) bool { return true })
 		}
 		if found == nil {
-			p.inUse++
+			p.inUse++ // takeIdle has counted the slot in the other cases.
 		}
 		return found, nil
 	}
+
+	// All slots are in use, so wait for put to hand one over.
 	turn := make(chan *physical, 1)
 	queue := &p.others
 	if holdsRows {
@@ -120,6 +123,8 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 		return c, nil
 	case <-done:
 	}
+
+	// ctx has ended. Leave the queue, and return the slot if put has handed one over in the meantime.
 	p.mu.Lock()
 	*queue = slices.DeleteFunc(*queue, func(c chan *physical) bool { return c == turn })
 	p.mu.Unlock()

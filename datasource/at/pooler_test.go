@@ -19,14 +19,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// pooled is a connection through a pooler that loses its server after the next COMMIT, and says so in place of the answers, or hangs up.
+// pooled simulates a connection through a pooler that loses its server after the next COMMIT. The pooler then reports
+// the loss instead of the server's replies, or closes the connection.
 type pooled struct {
 	net.Conn
 	loses   *atomic.Bool
 	hangsUp bool
-	// committing: the server has got the COMMIT. While a long write is under way pgx reads, too.
+	// committing is true once the server has received the COMMIT. It is atomic because pgx also reads during a long
+	// write.
 	committing atomic.Bool
-	told       bool // the client has been told
+	told       bool // whether the loss has been reported to the client
 }
 
 func (c *pooled) Write(p []byte) (int, error) {
@@ -59,10 +61,10 @@ func (c *pooled) Read(p []byte) (int, error) {
 	return copy(p, text), err
 }
 
-// The undo record and COMMIT are sent together. If the first answer is that the server is lost, both may have been carried out.
-// So they may without an answer, although pgx then calls its error safe to retry.
+// The undo record and COMMIT are sent together. If the first reply says that the server is lost, both may still have
+// been executed. The same is true if no reply arrives, although pgx then marks its error as safe to retry.
 func TestAPoolerLosesTheServer(t *testing.T) {
-	wrapped := func(c driver.Connector) driver.Connector { return &faulty{Connector: c} } // COMMIT is then sent by itself
+	wrapped := func(c driver.Connector) driver.Connector { return &faulty{Connector: c} } // With a wrapper, COMMIT is sent separately.
 	t.Run("says so", func(t *testing.T) { losesTheServer(t, false, nil) })
 	t.Run("hangs up", func(t *testing.T) { losesTheServer(t, true, nil) })
 	t.Run("hangs up on a wrapped driver", func(t *testing.T) { losesTheServer(t, true, wrapped) })

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// onPostgres runs a test on PostgreSQL. Texts are taken as written for it.
+// onPostgres opens a test database on PostgreSQL. The test's SQL is sent without translation.
 func onPostgres(t testing.TB, s settings, ddl ...string) *env {
 	t.Helper()
 	s.asWritten = true
@@ -39,8 +39,8 @@ func (c postgresConnector) Connect(context.Context) (driver.Conn, error) {
 }
 func (c postgresConnector) Driver() driver.Driver { return stdlib.GetDefaultDriver() }
 
-// translating lets the tests that all databases share say "?", `name` and
-// LONGTEXT to PostgreSQL too.
+// translating is a connector that translates "?", `name` and LONGTEXT for PostgreSQL, so that the same tests can run on
+// all databases.
 type translating struct{ driver.Connector }
 
 func (c translating) Connect(ctx context.Context) (driver.Conn, error) {
@@ -58,7 +58,7 @@ func (c translating) Close() error {
 	return nil
 }
 
-// able is what the connections of AT and of pgx can do.
+// fullConn combines the driver interfaces that the connections of both AT and pgx implement.
 type able interface {
 	driver.Conn
 	driver.ConnBeginTx

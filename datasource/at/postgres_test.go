@@ -15,11 +15,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// modes are pgx's ways to execute a statement. What AT writes and reads must not
-// depend on them.
+// modes lists pgx's query execution modes. The values that AT writes and reads must not depend on the mode.
 var modes = []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"}
 
-// column is one query's first column.
+// column returns the values of a result that has one column.
 func column(t *testing.T, rows *sql.Rows, err error) (all []string) {
 	t.Helper()
 	require.NoError(t, err)
@@ -33,8 +32,8 @@ func column(t *testing.T, rows *sql.Rows, err error) (all []string) {
 	return all
 }
 
-// A statement that returns rows is protected as one that does not, alone, in a
-// transaction and prepared; the caller gets its own columns and no others.
+// A statement with RETURNING is protected like any other, in autocommit mode, in a transaction, and when prepared. The
+// caller gets only the columns that it asked for.
 func TestReturning(t *testing.T) {
 	for _, mode := range modes {
 		t.Run(mode, func(t *testing.T) {
@@ -79,8 +78,7 @@ func TestReturning(t *testing.T) {
 	}
 }
 
-// sortedLocks puts the rows of stock, which come in the order of statements,
-// into one.
+// sortedLocks sorts the rows in the lock key of stock, which otherwise lists them in the order of the statements.
 func sortedLocks(keys []string) []string {
 	for i, key := range keys {
 		if key == "stock:1,2,13,11" {
@@ -90,7 +88,7 @@ func sortedLocks(keys []string) []string {
 	return keys
 }
 
-// Keys that the database makes are known, whatever makes them.
+// AT learns the keys that the database generates, whether they come from a sequence, a default or an expression.
 func TestPostgresGeneratedKeys(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE s (id BIGSERIAL PRIMARY KEY, v INT)", "CREATE TABLE i (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, v INT)",
 		"CREATE TABLE u (id UUID DEFAULT '00000000-0000-0000-0000-00000000000a' PRIMARY KEY, v INT)", "CREATE TABLE f (id TEXT PRIMARY KEY, v INT UNIQUE)",
@@ -115,8 +113,8 @@ func TestPostgresGeneratedKeys(t *testing.T) {
 	}
 }
 
-// What identity columns held comes back; an UPDATE of one cannot be undone, so
-// it is refused.
+// A rollback restores the values of identity columns. An UPDATE of an identity column cannot be undone, so AT refuses
+// it.
 func TestIdentityColumnsAreRestored(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE i (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n INT, twice INT GENERATED ALWAYS AS (n * 2) STORED)",
 		"INSERT INTO i (n) VALUES (1), (2)", "CREATE TABLE j (id INT PRIMARY KEY, no INT GENERATED ALWAYS AS IDENTITY, v INT)", "INSERT INTO j VALUES (1, DEFAULT, 1)")
@@ -131,8 +129,8 @@ func TestIdentityColumnsAreRestored(t *testing.T) {
 	assert.Equal(t, before, e.dump("SELECT * FROM i ORDER BY id")+e.dump("SELECT * FROM j"))
 }
 
-// A failed statement aborts PostgreSQL's transaction. A savepoint saves what was
-// before it, and nothing else.
+// A failed statement aborts PostgreSQL's transaction. Rolling back to a savepoint keeps only the changes from before
+// that savepoint.
 func TestAFailureIsMendedByASavepoint(t *testing.T) {
 	e := onPostgres(t, settings{}, stock...)
 	before := e.dump(allStock)
@@ -173,8 +171,8 @@ func TestAFailureIsMendedByASavepoint(t *testing.T) {
 	assert.Equal(t, before, e.dump(allStock))
 }
 
-// An error in the middle of a result aborts the transaction too, unseen by us:
-// the server then refuses whatever comes, and the branch is never half written.
+// An error in the middle of a result also aborts the transaction, although AT does not see it. The server then refuses
+// all further statements, so a branch is never partly written.
 func TestAFailureWhileReadingAbortsTheTransaction(t *testing.T) {
 	e := onPostgres(t, settings{}, stock...)
 	before := e.dump(allStock)
@@ -195,8 +193,8 @@ func TestAFailureWhileReadingAbortsTheTransaction(t *testing.T) {
 	assert.Equal(t, before, e.dump(allStock))
 }
 
-// Tables of other schemas are locked and restored under Java's names, and a
-// name is never taken for the table that it meant to another session.
+// Tables in other schemas are locked and restored under the names that Java uses. AT never resolves a table name with
+// another session's search_path.
 func TestSchemas(t *testing.T) {
 	e := onPostgres(t, settings{}, append(stock, "CREATE SCHEMA other", "CREATE TABLE other.stock (id INT PRIMARY KEY, n INT, note TEXT)", "INSERT INTO other.stock VALUES (1, 1)",
 		`CREATE TABLE other."Odd.Name" ("Id" INT PRIMARY KEY, "V" INT)`, `INSERT INTO other."Odd.Name" VALUES (1, 1)`,
@@ -217,7 +215,7 @@ func TestSchemas(t *testing.T) {
 	conn, err := e.db.Conn(t.Context())
 	require.NoError(t, err)
 	defer conn.Close()
-	_, err = conn.ExecContext(t.Context(), "SELECT move()") // no text tells what it does
+	_, err = conn.ExecContext(t.Context(), "SELECT move()") // The text does not show that search_path changes.
 	require.NoError(t, err)
 	ctx, x = e.global()
 	tx, err := conn.BeginTx(ctx, nil)
@@ -238,8 +236,8 @@ func TestSchemas(t *testing.T) {
 func TestPostgresRowsThatMoveAreNoticed(t *testing.T) {
 	e := onPostgres(t, settings{}, append(stock,
 		"CREATE SEQUENCE calls",
-		// What the function says of row 3 changes from one call to the next, as a
-		// row of another session that comes between the image and the UPDATE.
+		// The function's result for row 3 changes after the first call. That simulates a row that another session adds
+		// between the before image and the UPDATE.
 		"CREATE FUNCTION late(id INT) RETURNS BOOL LANGUAGE sql VOLATILE AS $$ SELECT id < 3 OR nextval('calls') > 1 $$")...)
 	before := e.dump(allStock)
 	ctx, x := e.global()
@@ -257,8 +255,8 @@ func TestPostgresRowsThatMoveAreNoticed(t *testing.T) {
 	assert.Equal(t, before, e.dump(allStock))
 }
 
-// In a REPEATABLE READ transaction a row that others changed is refused by the
-// server: no image shows an old snapshot.
+// In a REPEATABLE READ transaction, the server refuses to change a row that another transaction has changed. So an
+// image never comes from an outdated snapshot.
 func TestPostgresSnapshotsAreNotImaged(t *testing.T) {
 	e := onPostgres(t, settings{}, stock...)
 	ctx, x := e.global()
@@ -301,7 +299,7 @@ func TestPostgresHazardsAreRefused(t *testing.T) {
 	assert.Equal(t, "1|1|1\n1|1|1\n1|1\n", e.dump("SELECT * FROM parent")+e.dump("SELECT * FROM child")+e.dump("SELECT * FROM audited"))
 }
 
-// A SELECT … FOR UPDATE checks the very rows that it gives.
+// A SELECT … FOR UPDATE checks the global locks of exactly the rows that it returns.
 func TestPostgresSelectForUpdate(t *testing.T) {
 	e := onPostgres(t, settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 30e6, 20e6 }}, stock...)
 	e.tc.hold("other", e.id, "stock:2")
@@ -327,14 +325,14 @@ func TestPostgresSelectForUpdate(t *testing.T) {
 	e.clean("stock")
 }
 
-// After a deadlock the transaction is over, however much it had done.
+// A deadlock ends the whole transaction, including its earlier changes.
 func TestPostgresDeadlocks(t *testing.T) {
 	e := onPostgres(t, settings{}, stock...)
 	before := e.dump(allStock)
 	other, err := e.plain.Begin()
 	require.NoError(t, err)
-	defer func() { _ = other.Rollback() }()                     // for a test that fails before
-	_, err = other.Exec("SET LOCAL deadlock_timeout = '10min'") // so that ours is given up
+	defer func() { _ = other.Rollback() }()                     // in case the test fails early
+	_, err = other.Exec("SET LOCAL deadlock_timeout = '10min'") // so that the tested transaction becomes the victim
 	require.NoError(t, err)
 	_, err = other.Exec("UPDATE stock SET n = n WHERE id = 2")
 	require.NoError(t, err)
@@ -348,7 +346,7 @@ func TestPostgresDeadlocks(t *testing.T) {
 		_, err := other.Exec("UPDATE stock SET n = n WHERE id = 1")
 		done <- err
 	}()
-	// Whoever comes second looks for the deadlock: ours.
+	// The tested transaction must be the second to wait, so that it detects the deadlock.
 	require.Eventually(t, func() bool {
 		return e.dump("SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'") == "1\n"
 	}, patience, 10*time.Millisecond)
@@ -362,7 +360,7 @@ func TestPostgresDeadlocks(t *testing.T) {
 	e.clean("stock")
 }
 
-// A server whose settings would make the parser misread a text takes no part.
+// Open refuses a server whose settings would make the parser misread a statement.
 func TestPostgresSettingsAreChecked(t *testing.T) {
 	e := onPostgres(t, settings{}, stock...)
 	name := strings.TrimSpace(e.dump("SELECT current_database()"))
@@ -371,8 +369,7 @@ func TestPostgresSettingsAreChecked(t *testing.T) {
 	require.ErrorContains(t, err, "standard_conforming_strings")
 }
 
-// The columns that are read beside a statement's own have names of their own:
-// ORDER BY means those that the statement selects.
+// The hidden columns that AT adds to a query have distinct names, so ORDER BY still refers to the query's own columns.
 func TestOrderOfLockedRowsOnPostgres(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE stock (id INT PRIMARY KEY, n INT)", "INSERT INTO stock VALUES (1, 20), (2, 10)")
 	for query, want := range map[string][]int{

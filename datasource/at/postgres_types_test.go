@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// postgresTypes has every type that images hold.
+// postgresTypes creates a table with every type that images can hold.
 var postgresTypes = []string{
 	"CREATE TYPE mood AS ENUM ('sad', 'ok')", "CREATE DOMAIN small AS int2 CHECK (VALUE < 99)",
 	"CREATE TYPE address AS (street TEXT, number INT, moods mood[])", "CREATE EXTENSION hstore",
@@ -45,8 +45,7 @@ var postgresTypes = []string{
 
 const everyType = "SELECT row_to_json(e)::text, encode(float4send(f4), 'hex'), encode(float8send(f8), 'hex'), encode(interval_send(iv), 'hex'), encode(timestamptz_send(tstz), 'hex'), encode(array_send(af4), 'hex'), encode(array_send(af8), 'hex'), encode(point_send(pt), 'hex'), encode(poly_send(pg), 'hex') FROM everything AS e ORDER BY id"
 
-// Whatever the session and the driver are set to, a rolled back row is the row
-// it was.
+// A rollback restores each row exactly, whatever the settings of the session and the driver.
 func TestEveryPostgresTypeIsRestored(t *testing.T) {
 	odd := "&DateStyle=SQL,DMY&IntervalStyle=sql_standard&TimeZone=America/New_York&bytea_output=escape&extra_float_digits=-15&lc_monetary=C"
 	suffixes := []string{odd}
@@ -82,7 +81,7 @@ func TestEveryPostgresTypeIsRestored(t *testing.T) {
 	}
 }
 
-// A key is found again and locked whatever its type.
+// AT can find and lock a row by a primary key of any type.
 func TestPostgresKeysOfEveryType(t *testing.T) {
 	shanghai, err := time.LoadLocation("Asia/Shanghai")
 	require.NoError(t, err)
@@ -115,7 +114,7 @@ func TestPostgresKeysOfEveryType(t *testing.T) {
 	}
 }
 
-// javaOnPostgres is what Java Seata 2.5.0 wrote for one branch on PostgreSQL 15.
+// javaOnPostgres holds the data that Java Seata 2.5.0 wrote for one branch on PostgreSQL 15.
 type javaOnPostgres struct {
 	javaRecord
 	Table  string   `json:"table"`
@@ -125,19 +124,17 @@ type javaOnPostgres struct {
 	After  []string `json:"rows_after"`
 }
 
-// lost are the branches of Java's that cannot be restored exactly, because Java
-// left out of its record what it would take; the rollback says so and changes
-// nothing.
+// lost lists the Java branches that cannot be restored exactly, because Java's undo record lacks the necessary data.
+// The rollback returns the listed error and changes nothing.
 var lost = map[string]error{
 	"type timetz": undo.ErrForeign,
-	"type time":   at.ErrDirty, // the fraction of a second
+	"type time":   at.ErrDirty, // Java drops the fraction of a second.
 	"type money":  undo.ErrForeign,
 	"type point":  undo.ErrForeign,
 }
 
-// A branch that a Java service changed can be rolled back by a Go service on
-// the same database: what Java itself cannot (enumerations, arrays, infinity)
-// included.
+// A Go service can roll back a branch of a Java service on the same database. That includes values that Java itself
+// cannot restore: enums, arrays and infinity.
 func TestJavaBranchesOnPostgresAreUndone(t *testing.T) {
 	content, err := os.ReadFile(filepath.Join("..", "undo", "testdata", "undo-postgresql.jsonl"))
 	require.NoError(t, err)
@@ -159,8 +156,8 @@ func TestJavaBranchesOnPostgresAreUndone(t *testing.T) {
 				return strings.TrimSpace(e.dump("SELECT row_to_json(x)::text FROM " + r.Table + " x ORDER BY 1"))
 			}
 			require.Equal(t, strings.Join(r.Before, "\n"), rows())
-			// Java's own statements give the rows that it left, but for what the
-			// server makes up: those come from the capture.
+			// Load the rows that Java's statements left from the capture. Running those statements again would not
+			// reproduce the values that the server generates.
 			e.run("DELETE FROM " + r.Table)
 			for _, row := range r.After {
 				e.run("INSERT INTO "+r.Table+" SELECT * FROM json_populate_record(NULL::"+r.Table+", $1)", row)
@@ -187,8 +184,7 @@ func TestJavaBranchesOnPostgresAreUndone(t *testing.T) {
 	assert.Equal(t, 37, undone)
 }
 
-// Our record is in Java's form: the name of the table is one that Java's
-// PostgreSQL reads.
+// AT's undo record has Java's format, with table names that Java can read on PostgreSQL.
 func TestTheRecordOnPostgresIsInJavasForm(t *testing.T) {
 	e := onPostgres(t, settings{}, append(stock, "CREATE SCHEMA other", "CREATE TABLE other.t (id INT PRIMARY KEY, j JSONB)", "INSERT INTO other.t VALUES (1, '{}')")...)
 	ctx, x := e.global()

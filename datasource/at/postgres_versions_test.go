@@ -9,14 +9,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// versionOf is that of PostgreSQL, such as 15.
+// versionOf returns PostgreSQL's major version, such as 15.
 func versionOf(t *testing.T, e *env) int {
 	t.Helper()
 	return atoi(t, e.dump("SELECT current_setting('server_version_num')")) / 10000
 }
 
-// Statements do in a global transaction what they do without, and are rolled back, whatever version of PostgreSQL brought them.
-// Servers that do not know the statements have fewer cases.
+// Statements that use the features of recent PostgreSQL versions behave in a global transaction as they do outside of
+// one, and can be rolled back. A server skips the cases that its version does not support.
 func TestWhatVersionsOfPostgreSQLBrought(t *testing.T) {
 	version := versionOf(t, onPostgres(t, settings{newest: true}))
 	for name, c := range map[string]struct {
@@ -78,7 +78,7 @@ func TestWhatVersionsOfPostgreSQLBrought(t *testing.T) {
 	}
 }
 
-// A constraint that was added with NOT VALID may be violated by older rows, which no rollback could write again.
+// Older rows may violate a constraint that was added with NOT VALID. A rollback could not write these rows again.
 func TestRowsThatNoRollbackCouldWrite(t *testing.T) {
 	e := onPostgres(t, settings{newest: true}, "CREATE TABLE shop (id INT PRIMARY KEY)", "INSERT INTO shop VALUES (1)",
 		"CREATE TABLE item (id INT PRIMARY KEY, n INT, shop INT, note TEXT)", "INSERT INTO item VALUES (1, 1, 1, 'a'), (2, -1, 1, 'b'), (3, 1, 9, 'c'), (4, 1, 1, NULL)",
@@ -102,7 +102,7 @@ func TestRowsThatNoRollbackCouldWrite(t *testing.T) {
 		require.Empty(t, e.tc.branchesOf(x))
 	}
 	require.Equal(t, before, e.dump(all))
-	blind := e.as("GRANT ALL ON item, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER") // who does not see shop
+	blind := e.as("GRANT ALL ON item, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER") // This user cannot read the table shop.
 	for _, e := range []*env{e, blind} {
 		ctx, x := e.global()
 		e.exec(ctx, "UPDATE item SET note = 'new' WHERE id IN (1, 3)")
@@ -112,10 +112,10 @@ func TestRowsThatNoRollbackCouldWrite(t *testing.T) {
 	}
 }
 
-// A key WITHOUT OVERLAPS has a period in it, and so a comma.
+// A key WITHOUT OVERLAPS includes a range, so its text contains a comma.
 func TestTemporalPrimaryKeys(t *testing.T) {
 	if versionOf(t, onPostgres(t, settings{newest: true})) < 18 {
-		return // it does not know them
+		return // Older versions have no temporal keys.
 	}
 	e := onPostgres(t, settings{newest: true}, "CREATE TABLE stay (room INT4RANGE, during DATERANGE, n INT, PRIMARY KEY (room, during WITHOUT OVERLAPS))",
 		"INSERT INTO stay VALUES ('[1,2)', '[2026-01-01,2026-02-01)', 1)")
@@ -128,7 +128,7 @@ func TestTemporalPrimaryKeys(t *testing.T) {
 	require.Equal(t, before, e.dump("SELECT * FROM stay"))
 }
 
-// Servers often limit the time of a program's statements. A rollback may take longer than these.
+// Servers often set a timeout for the application's statements. It must not apply to a rollback, which may take longer.
 func TestARollbackHasNoLimitOfTheProgram(t *testing.T) {
 	e := onPostgres(t, settings{newest: true, urlSuffix: "&statement_timeout=60000"}, stock...)
 	if versionOf(t, e) >= 17 {

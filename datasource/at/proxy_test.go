@@ -15,15 +15,15 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// proxied is a connection through a proxy that does not pass on a text of several statements. It calls instead with the packet
-// of the first statement.
+// proxied simulates a connection through a proxy that does not forward multi-statement texts. For these texts, it calls
+// the function instead with a packet that has only the first statement.
 type proxied struct {
 	*net.TCPConn
 	instead func(server net.Conn, first []byte) error
 }
 
 func (c proxied) Write(packet []byte) (int, error) {
-	const sequence, command, query = 3, 4, 3 // the places of two bytes, and COM_QUERY
+	const sequence, command, query = 3, 4, 3 // the offsets of two header bytes, and the code of COM_QUERY
 	first, _, several := bytes.Cut(packet, []byte(";"))
 	if !several || packet[sequence] != 0 || packet[command] != query {
 		return c.TCPConn.Write(packet)
@@ -34,7 +34,8 @@ func (c proxied) Write(packet []byte) (int, error) {
 	return len(packet), c.instead(c.TCPConn, first)
 }
 
-// Behind such a proxy AT sends one statement at a time, without a setting: its images are complete and its COMMIT arrives.
+// Behind a proxy that rejects multi-statement texts, AT automatically sends one statement at a time. Its images are
+// complete, and its COMMIT reaches the server.
 func TestProxiesThatTakeOneStatementAtATime(t *testing.T) {
 	for name, instead := range map[string]func(net.Conn, []byte) error{
 		"it drops the rest":        func(server net.Conn, first []byte) error { _, err := server.Write(first); return err },

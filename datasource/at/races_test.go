@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Rows that appear between the image and the statement are changed as by plain SQL, and a rollback gives them back.
+// Rows that appear between the before image and the statement are changed as in plain SQL, and a rollback restores
+// them.
 func TestRowsThatAppearAfterTheImage(t *testing.T) {
 	const appeared, updates = "8|80|new\n9|90|new\n", " ON DUPLICATE KEY UPDATE n = VALUES(n)"
 	cases := map[string]string{
@@ -50,7 +51,7 @@ func TestRowsThatAppearAfterTheImage(t *testing.T) {
 					ctx, x := e.global()
 					tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
 					require.NoError(t, err)
-					if countsFound { // these also cannot restart
+					if countsFound { // In these cases, also make the transaction non-restartable.
 						_, err = tx.Exec("UPDATE stock SET n = 0 WHERE id = 2")
 						require.NoError(t, err)
 					}
@@ -68,7 +69,8 @@ func TestRowsThatAppearAfterTheImage(t *testing.T) {
 	}
 }
 
-// These upserts cannot be guarded, and their counts are the same with the other session's rows as without.
+// These upserts cannot be guarded. Their row counts are the same whether or not they conflict with the other session's
+// new rows.
 func TestAnUpsertTakesNoForeignRowForItsOwn(t *testing.T) {
 	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, stock, func(t *testing.T, e *env) {
 		f, before, due := e.inner.(*faulty), e.dump(allStock), make(chan struct{}, 1)
@@ -119,7 +121,7 @@ func TestAnUpsertWhoseRowsConflictRunsOnce(t *testing.T) {
 	})
 }
 
-// The function stands for a restock between the image and the debit.
+// The function simulates a restock that happens between the before image and the debit.
 func TestPostgresADebitThatBeginsToMatch(t *testing.T) {
 	e := onPostgres(t, settings{}, append(stock, "CREATE SEQUENCE calls",
 		"CREATE FUNCTION restocked(id INT) RETURNS BOOL LANGUAGE plpgsql AS $$ BEGIN RETURN id = 3 AND nextval('calls') > 1; END $$")...)

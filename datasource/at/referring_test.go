@@ -29,7 +29,8 @@ func TestAnUpsertMakesARowReferToANewOne(t *testing.T) {
 	})
 }
 
-// A rollback would bring the row back under its former key, and leave it under the new one.
+// ON DELETE SET DEFAULT would change the child's primary key. A rollback would insert the row again under its old key,
+// and leave a copy under the new key.
 func TestADefaultInAPrimaryKeyIsRefused(t *testing.T) {
 	ddl := []string{"CREATE TABLE parent (id INTEGER PRIMARY KEY)", "INSERT INTO parent VALUES (0), (2)",
 		"CREATE TABLE child (item INTEGER NOT NULL, p INTEGER NOT NULL DEFAULT 0 REFERENCES parent (id) ON DELETE SET DEFAULT, PRIMARY KEY (item, p))",
@@ -42,7 +43,8 @@ func TestADefaultInAPrimaryKeyIsRefused(t *testing.T) {
 	}
 }
 
-// A rollback of the parent would take some of them back by itself, and the others would then look changed by somebody else.
+// Undoing the parent's change would cascade to some of the child rows, and the other child rows would then look as if
+// another writer had changed them.
 func TestRowsThatFollowAndRowsThatLoseTheirReference(t *testing.T) {
 	ddl := []string{"CREATE TABLE parent (id INTEGER PRIMARY KEY, code VARCHAR(9) UNIQUE)", "INSERT INTO parent VALUES (1, 'a')",
 		"CREATE TABLE child (id INTEGER PRIMARY KEY, owner VARCHAR(9), watcher VARCHAR(9), " +
@@ -52,7 +54,7 @@ func TestRowsThatFollowAndRowsThatLoseTheirReference(t *testing.T) {
 		const change = "UPDATE parent SET code = 'b' WHERE id = 1"
 		before := e.dump("SELECT * FROM child ORDER BY id")
 		ctx, x := e.global()
-		e.exec(ctx, "UPDATE parent SET code = 'a' WHERE id = 1") // which changes none of them
+		e.exec(ctx, "UPDATE parent SET code = 'a' WHERE id = 1") // This changes no child row.
 		_, err := e.db.ExecContext(ctx, change)
 		require.ErrorIs(t, err, sqlparse.ErrUnsupported)
 		e.exec(ctx, "UPDATE child SET watcher = NULL WHERE watcher = 'a'") // as the error advises
@@ -62,7 +64,7 @@ func TestRowsThatFollowAndRowsThatLoseTheirReference(t *testing.T) {
 	})
 }
 
-// An ORM sets all columns, also those that stay as they are.
+// An ORM assigns all columns, including unchanged ones.
 func TestOnlyOneOfTwoForeignKeysActs(t *testing.T) {
 	ddl := []string{"CREATE TABLE parent (id INTEGER PRIMARY KEY, code VARCHAR(9) UNIQUE, mail VARCHAR(9) UNIQUE)", "INSERT INTO parent VALUES (1, 'a', 'm')",
 		"CREATE TABLE child (id INTEGER PRIMARY KEY, owner VARCHAR(9), watcher VARCHAR(9), " +

@@ -45,13 +45,13 @@ type Resource struct {
 	sample driver.Conn
 	// spares holds the connections that WithSpare lends.
 	spares *sidepool.Pool
-	// pool holds the connections of phase two.
+	// phaseTwoPool holds the connections of phase two.
 	pool      *sidepool.Pool
 	rollbacks *rollback.Runner
 	server    *failover.Watcher
 	closed    atomic.Bool
-	// named lets SetApplicationID take effect only once, and only before open has finished. A later registration must
-	// not change origin while it is in use.
+	// setApplicationOnce lets SetApplicationID take effect only once, and only before open has finished. A later
+	// registration must not change origin while it is in use.
 	named sync.Once
 }
 
@@ -89,6 +89,7 @@ func newResource(inner driver.Connector, given Config) (*Resource, error) {
 	return resourceOf(inner, d, given), nil
 }
 
+// buildResource assembles a Resource and its connection pools from the given settings, without validating them.
 func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resource {
 	cfg := given.withDefaults()
 	d.Tables().AcceptTriggers(cfg.TrustedTriggers)
@@ -124,7 +125,7 @@ func (r *Resource) open(ctx context.Context) error {
 	if err := r.cfg.Coordinator.RegisterResource(ctx, r); err != nil {
 		return fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err)
 	}
-	r.named.Do(func() {})
+	r.named.Do(func() {}) // From now on, SetApplicationID has no effect.
 	s := r.source
 	s.BranchData = r.origin.ApplicationData()
 	s.StatementName = "a statement on " + protocol.HideCredentials(r.ID())
@@ -241,8 +242,11 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 	caps := r.source.Dialect.Capabilities()
 	inner := &innerConn{
-		physical: &physical{conn: absent{}}, checkout: checkout{res: r, bound: map[*stmt]struct{}{}},
-		prefersPrepared: caps.Embedded, textRounds: caps.TextRounds, statefulStatements: caps.StatefulStatements,
+		physical:           &physical{conn: absent{}},
+		checkout:           checkout{res: r, bound: map[*stmt]struct{}{}},
+		prefersPrepared:    caps.Embedded,
+		textRounds:         caps.TextRounds,
+		statefulStatements: caps.StatefulStatements,
 	}
 	r.source.Watch.Open.Add(1)
 	if r.conns == nil {

@@ -31,7 +31,7 @@ func openOnly(t *testing.T, inner driver.Connector, cfg at.Config) error {
 	return err
 }
 
-// The name of a SQLite database is the file's, by path and by the id in it.
+// The resource ID of a SQLite database consists of the file's path and an ID that is stored in the file.
 func TestSQLiteResourceID(t *testing.T) {
 	dir := t.TempDir()
 	idOf := func(file string, explicit string) string {
@@ -57,11 +57,11 @@ func TestSQLiteResourceID(t *testing.T) {
 	assert.Contains(t, idOf("100%,a.db", ""), "/100%25%2Ca.db?id=", "a comma separates resource ids on the wire")
 }
 
-// Migrations of some ORMs drop the tables that they do not know.
+// The migrations of some ORMs drop unknown tables, including undo_log.
 func TestTheUndoTableIsGone(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump("SELECT * FROM stock ORDER BY id")
-		for range 2 { // before the first change, and after one
+		for range 2 { // before the first change, and after a change
 			e.run("DROP TABLE undo_log")
 			ctx, x := e.global()
 			_, err := e.db.ExecContext(ctx, "UPDATE stock SET n = n + 1")
@@ -111,7 +111,8 @@ func TestDatabasesThatCannotTakePart(t *testing.T) {
 	assert.Empty(t, tc.resources)
 }
 
-// A locked database in another schema has locks of its own, which we do not see.
+// AT refuses to change a table in another database, because that database has its own global locks, which this data
+// source does not see.
 func TestTablesOfOtherDatabasesAreRefused(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, _ := e.global()
@@ -138,7 +139,7 @@ func TestRegistrationOfTheResourceFails(t *testing.T) {
 	require.ErrorIs(t, openOnly(t, inner, at.Config{Dialect: schema.SQLite, Coordinator: refusing{newCoordinator(t)}}), errAway)
 }
 
-// Orders that arrive after Close are not answered as if they were carried out.
+// Phase-two requests that arrive after Close must fail, and must not be reported as done.
 func TestPhaseTwoAfterClose(t *testing.T) {
 	onEachDialect(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -156,7 +157,7 @@ func TestPhaseTwoAfterClose(t *testing.T) {
 	})
 }
 
-// The scripts that operators run are those that the program runs.
+// The SQL scripts for operators must equal the DDL that the program runs.
 func TestScriptsAreTheSame(t *testing.T) {
 	for d, name := range map[schema.Dialect]string{schema.MySQL: "mysql.sql", schema.SQLite: "sqlite.sql", schema.PostgreSQL: "postgresql.sql"} {
 		script, err := os.ReadFile(filepath.Join("..", "..", "script", "client", "at", "db", name))
@@ -169,7 +170,7 @@ func TestScriptsAreTheSame(t *testing.T) {
 	require.Error(t, err)
 }
 
-// Databases that are replicated often refuse tables without a primary key.
+// Replicated databases often refuse tables without a primary key.
 func TestTheUndoTableHasAPrimaryKey(t *testing.T) {
 	db, err := sql.Open("mysql", testenv.MySQL(t)+"?sql_require_primary_key=ON")
 	require.NoError(t, err)

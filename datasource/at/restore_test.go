@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// allTypes has every column type of the tables from which Java's records were
-// captured, and those that lose something on the way if one is not careful.
+// allTypes has every column type of the tables from which Java's undo records were captured, and further types whose
+// values are easily damaged by conversions.
 const allTypes = `CREATE TABLE t_user (id BIGINT NOT NULL AUTO_INCREMENT, name VARCHAR(64), age INT, tiny TINYINT, flag TINYINT(1),
 	bits BIT(8), ubig BIGINT UNSIGNED, balance DECIMAL(20,4), score DOUBLE, f FLOAT, birth DATE, tm TIME, dt DATETIME(6),
 	ts TIMESTAMP NULL, bin VARBINARY(32), data BLOB, txt TEXT, js JSON, en ENUM('a','b'), nul VARCHAR(10),
@@ -33,12 +33,12 @@ var typedRows = []string{
 	`INSERT INTO t_user SET id = 3`,
 }
 
-// everything shows each column so that no two different values look the same.
+// everything selects each column in a form in which different values never look the same.
 const everything = `SELECT id, HEX(name), age, tiny, flag, HEX(bits), ubig, balance, score, f + 0e0, CAST(birth AS CHAR), CAST(tm AS CHAR), CAST(dt AS CHAR),
 	CAST(ts AS CHAR), HEX(bin), HEX(data), HEX(txt), HEX(CAST(js AS CHAR)), en, nul, small, uint, HEX(onebit), HEX(wide), y, st, CAST(tm6 AS CHAR), CAST(ts6 AS CHAR),
 	big, zf, HEX(fixed), HEX(medium), CAST(touched AS CHAR), sum2 FROM t_user ORDER BY id`
 
-// Whatever the driver is set to, a rolled back row is the row it was.
+// A rollback restores each row exactly, whatever the driver's settings.
 func TestEveryColumnTypeIsRestored(t *testing.T) {
 	for name, dsn := range map[string]func(*mysql.Config){
 		"plain":          nil,
@@ -72,7 +72,7 @@ func TestEveryColumnTypeIsRestored(t *testing.T) {
 	}
 }
 
-// SQLite keeps a storage class with every value, whatever the column declares.
+// SQLite stores a storage class with every value, regardless of the column's declared type.
 func TestEveryStorageClassIsRestored(t *testing.T) {
 	e := onSQLite(t, settings{},
 		"CREATE TABLE t (id INTEGER PRIMARY KEY, i BIGINT, r REAL, s TEXT, b BLOB, d DATETIME, f BOOLEAN, n NUMERIC, x, g INTEGER GENERATED ALWAYS AS (i + 1))",
@@ -89,7 +89,7 @@ func TestEveryStorageClassIsRestored(t *testing.T) {
 	}
 }
 
-// A key is found again and locked whatever its type.
+// AT can find and lock a row by a primary key of any type.
 func TestKeysOfEveryType(t *testing.T) {
 	cases := []struct {
 		declared, literal string
@@ -100,7 +100,7 @@ func TestKeysOfEveryType(t *testing.T) {
 		{"INT", "-5", "-5", "-5"},
 		{"DECIMAL(40,20)", "12345678901234567890.12345678901234567891", "12345678901234567890.12345678901234567891", "12345678901234567890.12345678901234567891"},
 		{"VARCHAR(20) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin", "'Ab c'", "Ab c", "Ab c"},
-		{"VARCHAR(20) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin", "'Ab '", "Ab ", "Ab ,Ab"}, // it takes 'Ab' for the same
+		{"VARCHAR(20) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin", "'Ab '", "Ab ", "Ab ,Ab"}, // The collation treats 'Ab' as equal.
 		{"VARCHAR(20) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci", "'Ab'", "Ab", "Ab,ab"},
 		{"BINARY(4)", "x'00ff0001'", []byte{0, 0xff, 0, 1}, "0x00ff0001"},
 		{"BINARY(4)", "x'00ff0000'", []byte{0, 0xff}, "0x00ff0000"}, // the column pads it
@@ -115,7 +115,7 @@ func TestKeysOfEveryType(t *testing.T) {
 		{"TINYINT(1)", "5", 5, "true"},
 		{"YEAR", "2024", 2024, "2024-01-01"},
 		{"TIME", "'13:14:15'", "13:14:15", "13:14:15"},
-		{"TIME(2)", "'10:11:12.34'", "10:11:12.34", "10:11:12"}, // it could be a date
+		{"TIME(2)", "'10:11:12.34'", "10:11:12.34", "10:11:12"}, // This text could be mistaken for a date.
 	}
 	onMySQL(t, settings{}, nil, func(t *testing.T, e *env) {
 		for i, c := range cases {
@@ -163,8 +163,7 @@ func TestManyRows(t *testing.T) {
 	})
 }
 
-// In a REPEATABLE READ transaction the after image shows rows as they are, not
-// the snapshot of an earlier read.
+// In a REPEATABLE READ transaction, the after image shows the current rows, not the snapshot of an earlier read.
 func TestImagesDoNotComeFromTheSnapshot(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, x := e.global()

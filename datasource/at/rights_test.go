@@ -18,14 +18,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// as opens the database as a new user who has the rights that the grants give to USER.
+// as opens the database as a new user with the given grants, in which USER stands for the user's name.
 func (e *env) as(grants ...string) *env {
 	e.t.Helper()
 	inner := e.user(grants...)
 	return e.again(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return inner }})
 }
 
-// user makes the user of as.
+// user creates a database user with the given grants, and returns a connector for that user.
 func (e *env) user(grants ...string) driver.Connector {
 	e.t.Helper()
 	user := e.createUser(grants...)
@@ -67,7 +67,7 @@ func (e *env) login(user string) *mysql.Config {
 	return cfg
 }
 
-// roleConnector makes a superuser's connections those of a role.
+// roleConnector switches each of a superuser's connections to a role.
 type roleConnector struct {
 	driver.Connector
 	role string
@@ -82,7 +82,7 @@ func (c roleConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return conn, err
 }
 
-// Who may not read the undo table is not told to create it.
+// If the user may not read the undo table, the error advises granting privileges instead of creating the table.
 func TestAnUndoTableThatMayNotBeRead(t *testing.T) {
 	check := func(t *testing.T, e *env) {
 		err := openOnly(t, e.user("GRANT SELECT ON stock TO USER"), at.Config{Dialect: e.dialect, Coordinator: e.tc, ResourceID: t.Name()})
@@ -93,7 +93,7 @@ func TestAnUndoTableThatMayNotBeRead(t *testing.T) {
 	check(t, onPostgres(t, settings{}, "CREATE TABLE stock (id INTEGER PRIMARY KEY)"))
 }
 
-// A change that the user could not undo is refused before it is made.
+// AT refuses a change before it runs if the user lacks the privileges to undo it.
 func TestMissingRightsAreNamed(t *testing.T) {
 	check := func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -137,8 +137,8 @@ func TestMissingRightsAreNamed(t *testing.T) {
 	t.Run("PostgreSQL", func(t *testing.T) { check(t, onPostgres(t, settings{}, stock...)) })
 }
 
-// A column that the user may not read hinders only the statements that change it, or delete
-// its rows. PostgreSQL tells which rows changed only to those who may read the whole table.
+// If the user may not read a column, AT refuses only the statements that change that column or delete rows. On
+// PostgreSQL, the user must be allowed to read the whole table to learn which rows have changed.
 func TestColumnsThatMayNotBeRead(t *testing.T) {
 	grants := []string{"GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER", "GRANT SELECT (id, n), INSERT, UPDATE, DELETE ON stock TO USER"}
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
@@ -163,12 +163,12 @@ func TestColumnsThatMayNotBeRead(t *testing.T) {
 			_, err := limited.db.ExecContext(ctx, "UPDATE stock SET n = 0")
 			require.ErrorIs(t, err, sqlparse.ErrUnsupported)
 			require.ErrorContains(t, err, "lacks the right "+missing)
-			grants[1] = "GRANT SELECT, UPDATE ON stock TO USER" // but no sequence
+			grants[1] = "GRANT SELECT, UPDATE ON stock TO USER" // The privilege on the sequence is still missing.
 		}
 	})
 }
 
-// A right that is granted after a refusal counts at once.
+// A privilege that is granted after a refusal takes effect at once.
 func TestGrantedRightsCount(t *testing.T) {
 	e := onPostgres(t, settings{}, stock...)
 	limited := e.as("GRANT SELECT, INSERT, UPDATE ON stock TO USER", "GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
@@ -180,8 +180,8 @@ func TestGrantedRightsCount(t *testing.T) {
 	limited.tc.rollback(x)
 }
 
-// Phase two sees the rows that the policies showed to the statement, whatever its own session
-// is set to.
+// Phase two sees the same rows under row-level security as the original statement did, whatever its own session's
+// settings are.
 func TestRowLevelSecurity(t *testing.T) {
 	e := onPostgres(t, settings{},
 		"CREATE TABLE bill (id INT PRIMARY KEY, tenant TEXT, total INT)", "INSERT INTO bill VALUES (1, 'a', 1), (2, 'b', 2)",
@@ -222,7 +222,8 @@ func TestRowLevelSecurity(t *testing.T) {
 	assert.Equal(t, before, e.dump("SELECT * FROM bill ORDER BY id"))
 }
 
-// An INSERT is rolled back although the user cannot read a table that refers to its table, but not while rows there refer to the new ones.
+// An INSERT can be rolled back even if the user cannot read a referring table. But the rollback must fail while rows of
+// that table refer to the inserted rows.
 func TestRowsThatReferUnseenAreKept(t *testing.T) {
 	const columns = " (id INT PRIMARY KEY, parent INT REFERENCES parent ON DELETE "
 	for name, c := range map[string]struct {
@@ -257,7 +258,8 @@ func TestRowsThatReferUnseenAreKept(t *testing.T) {
 	}
 }
 
-// Without the server's statistics such a rollback cannot tell what it deletes, and waits.
+// If the user cannot read a referring table, the rollback needs the server's statistics to detect that it would delete
+// rows there. Without statistics, it fails and changes nothing.
 func TestUnseenRowsWithoutStatistics(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE parent (id INT PRIMARY KEY)",
 		"CREATE TABLE child (id INT PRIMARY KEY, parent INT REFERENCES parent ON DELETE CASCADE)")
@@ -271,7 +273,7 @@ func TestUnseenRowsWithoutStatistics(t *testing.T) {
 	assert.Equal(t, "7|1\n", e.dump("SELECT * FROM child"))
 }
 
-// MariaDB's catalogue does not show the rules of a foreign key to a user who has rights on single tables.
+// MariaDB's catalogue hides the rules of a foreign key from a user who has only table-level privileges.
 func TestForeignKeysWithRightsOnSingleTables(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(settings{}, []string{
 		"CREATE TABLE parent (id INT PRIMARY KEY, n INT)", "INSERT INTO parent VALUES (1, 0), (2, 0)",
@@ -289,7 +291,7 @@ func TestForeignKeysWithRightsOnSingleTables(t *testing.T) {
 		if !strings.Contains(e.dump("SELECT VERSION()"), "MariaDB") {
 			return
 		}
-		// The definition is shown with any right, but a rollback could not read the rows.
+		// Any privilege on the table reveals its definition, but a rollback could not read its rows.
 		limited = e.as(all+"undo_log TO USER", all+"parent TO USER", "GRANT INSERT ON child TO USER")
 		ctx, x = limited.global()
 		limited.exec(ctx, "UPDATE parent SET n = 1 WHERE id = 1")

@@ -17,14 +17,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// tenancy is a service whose login is subject to row-level security, and can take two roles. These have no privilege
-// on undo_log. Its texts call the roles ANN and BOB.
+// tenancy is a service whose login is subject to row-level security, and can switch to two roles. The roles have no
+// privileges on undo_log. In the tests' SQL, they are called ANN and BOB.
 type tenancy struct {
 	*env
 	// owner is the same database, opened by the tables' owner.
 	owner *env
 	names *strings.Replacer
-	// hook runs behind AT's back before the application reuses a connection.
+	// hook is SQL that runs, unseen by AT, before the application reuses a connection.
 	hook string
 }
 
@@ -108,7 +108,7 @@ func TestRollbackHasTheSessionOfEachStatement(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := y.reset(t, c.ddl)
-			y.db.SetMaxIdleConns(0) // a new connection, of which AT suspects nothing
+			y.db.SetMaxIdleConns(0) // Force a new connection, on which AT has seen no session changes.
 			y.db.SetMaxIdleConns(1)
 			y.exec(t.Context(), "SELECT 1")
 			ctx, x := y.global()
@@ -121,7 +121,7 @@ func TestRollbackHasTheSessionOfEachStatement(t *testing.T) {
 			}
 			require.NoError(t, y.transact(ctx, y.split(c.script)...))
 			require.NotEqual(t, before, y.dump(allDocs))
-			y.tc.rollback(x) // a role left on its connection could not read the next case's record
+			y.tc.rollback(x) // If a role stayed set on its connection, the next case could not read its undo record.
 			require.Equal(t, before, y.dump(allDocs))
 			require.Equal(t, "2\n", y.dump("SELECT count(*) FROM team"))
 		})
@@ -156,7 +156,7 @@ func TestWhatARoleCannotUndoIsRefused(t *testing.T) {
 			require.ErrorIs(t, err, sqlparse.ErrUnsupported)
 			require.ErrorContains(t, err, "row-level security")
 
-			ctx, x := y.owner.global() // whose own role can undo it
+			ctx, x := y.owner.global() // The owner's own role can undo the change.
 			require.NoError(t, y.owner.transact(ctx, y.split(setRole+c.statement)...))
 			y.owner.tc.rollback(x)
 			require.Equal(t, before, y.dump(allDocs))
@@ -246,7 +246,8 @@ func TestRollbackFindsWhatTheStatementFound(t *testing.T) {
 	}
 }
 
-// Java accepts any trigger or rule, so only the count shows that one has skipped the undo of its record.
+// Java accepts any trigger or rule. So in the rollback of a Java record, only the row count shows that a trigger or
+// rule has skipped the undo.
 func TestSkippedInverseIsNoRollback(t *testing.T) {
 	check := func(t *testing.T, e *env, statement, skip string) {
 		ctx, x := e.global()

@@ -34,7 +34,8 @@ func (e *env) updateInOrder(ids ...int) rm.Branch {
 	return e.tc.branchesOf(x)[0]
 }
 
-// A rollback that waits for the last row of its branch has the first one, as any writer would.
+// A rollback locks rows in the same order as phase one did. While it waits for its branch's last row, it already holds
+// the first row.
 func TestARollbackLocksRowsInTheOrderOfPhaseOne(t *testing.T) {
 	parts := partsOnEach(settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
@@ -108,10 +109,10 @@ func TestRoundTripsOfPhaseTwo(t *testing.T) {
 	check(schema.PostgreSQL, stdlib.GetConnector(*pg, noPing))
 }
 
-// Phase two looks for a record that is not there, and phase one writes its own beside that place.
+// If phase two looks for a missing undo record, it must not lock the gap into which phase one inserts other records.
 func TestPhaseTwoLocksNoGaps(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
-		for id := range 2 { // the connection that opened the data source, and a new one
+		for id := range 2 { // the connection that opened the data source, and a new connection
 			tx, err := e.connector.Resource().PhaseTwo().Begin()
 			require.NoError(t, err)
 			defer tx.Rollback()
@@ -122,7 +123,7 @@ func TestPhaseTwoLocksNoGaps(t *testing.T) {
 	})
 }
 
-// A plan for the empty undo_log must not be kept while the table grows.
+// PostgreSQL must not keep a plan that it made for an empty undo_log, because the table may grow.
 func TestPostgresKeepsNoPlanForUndoLog(t *testing.T) {
 	e := openPostgres(t, settings{}, stock)
 	pool := e.connector.Resource().PhaseTwo()
@@ -138,7 +139,7 @@ func TestPostgresKeepsNoPlanForUndoLog(t *testing.T) {
 	require.Zero(t, generic)
 }
 
-// Without an index, each statement scans the table.
+// Without an index, each statement of the rollback scans the table, so the rollback must use few statements.
 func TestUndoingManyRowsWithoutAKeyTakesFewScans(t *testing.T) {
 	ddl := []string{"CREATE TABLE events (n INT, note VARCHAR(20), price DECIMAL(6, 2), ratio FLOAT, seen TIMESTAMP NULL, day DATE)"}
 	onEachDatabase(t, settings{}, ddl, func(t *testing.T, e *env) {

@@ -25,9 +25,9 @@ type migrationCase struct {
 	on string
 	// setup, migration and repair are statements, separated by "; ". RETYPE and TRIGGER stand for the dialect's form.
 	setup, statement, migration string
-	// stops is part of the reason for which the rollback fails until repair has run, if there is any.
+	// stops, if set, is part of the error with which the rollback fails until repair has run.
 	stops, repair string
-	// want is the table in the end, if that differs from its start.
+	// want is the table's final content, if that differs from its initial content.
 	want string
 }
 
@@ -209,7 +209,8 @@ func TestRowsNearThePacketLimit(t *testing.T) {
 	}
 }
 
-// MariaDB turns a text beyond the limit into NULL in some expressions, which a rollback would write back.
+// In some expressions, MariaDB turns a text that exceeds max_allowed_packet into NULL. A rollback would write that NULL
+// back.
 func TestATextBeyondThePacketLimit(t *testing.T) {
 	e := onMariaDB(t, settings{}, []string{
 		"CREATE TABLE scan (id INT PRIMARY KEY, s LONGTEXT CHARSET latin1)",

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// The value that is there may be that of another global transaction, whose rollback would take it away.
+// Writing an unchanged value still needs the lock. The current value may come from another global transaction, whose
+// rollback would undo it.
 func TestWritingTheSameValueTakesTheLock(t *testing.T) {
 	ddl := []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)",
 		"CREATE TABLE other (id INT PRIMARY KEY, n INT)", "INSERT INTO other VALUES (1, 5)"}
@@ -35,7 +36,8 @@ func TestWritingTheSameValueTakesTheLock(t *testing.T) {
 	})
 }
 
-// The search for the rows that an upsert meets disregards the condition of an index.
+// AT's search for an upsert's conflicting rows ignores the condition of a partial index, so it may find rows that do
+// not conflict. These rows must not be locked.
 func TestAnUpsertLocksNoRowThatItOnlySeemsToMeet(t *testing.T) {
 	ddl := []string{"CREATE TABLE address (id INT PRIMARY KEY, owner INT, main INT, city TEXT)", "CREATE UNIQUE INDEX one ON address (owner) WHERE main = 1",
 		"INSERT INTO address VALUES (1, 7, 0, 'a'), (2, 7, 0, 'b')"}
@@ -48,7 +50,7 @@ func TestAnUpsertLocksNoRowThatItOnlySeemsToMeet(t *testing.T) {
 	}
 }
 
-// GORM writes "do nothing" like this, also for each row that the saved one refers to.
+// GORM expresses "do nothing" with this assignment. It also sends it for each row that a saved row refers to.
 func TestAnUpsertThatAssignsNothingTakesNoLock(t *testing.T) {
 	onMySQL(t, hurried, []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)"}, func(t *testing.T, e *env) {
 		for range 2 {

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// failsAsOnTheDriver compares the codes of errors, by themselves and later in a local transaction.
+// failsAsOnTheDriver checks that statements fail with the same error codes as without AT, both in autocommit mode and
+// as a later statement of a local transaction.
 func (e *env) failsAsOnTheDriver(statements ...string) {
 	code := func(err error) []any {
 		return []any{sqlerr.MySQLNumber(err), sqlerr.SQLState(err), sqlerr.SQLiteCode(err)}

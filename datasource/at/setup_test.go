@@ -24,43 +24,42 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// patience ends a test that hangs.
+// patience is the timeout for a test that hangs.
 const patience = time.Minute
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// env is one database: db takes part in global transactions, plain does not.
+// env is one test database. The pool db takes part in global transactions, and the pool plain bypasses AT.
 type env struct {
 	t         testing.TB
 	dialect   schema.Dialect
 	tc        *coordinator
 	connector *at.Connector
-	inner     driver.Connector // that the connector wraps
+	inner     driver.Connector // the driver's connector, which connector wraps
 	db, plain *sql.DB
 	id        string
-	// dsn is PostgreSQL's.
+	// dsn is the data source name, set only for PostgreSQL.
 	dsn string
 	// again opens the database once more, as another service would.
 	again func(s settings) *env
 }
 
-// settings changes what a test opens.
+// settings controls how a test opens its database.
 type settings struct {
 	config func(*at.Config)
 	dsn    func(*mysql.Config)
 	// dsnSuffix is added to SQLite's data source name.
 	dsnSuffix string
-	// urlSuffix is added to PostgreSQL's.
+	// urlSuffix is added to PostgreSQL's URL.
 	urlSuffix string
-	// asWritten: PostgreSQL gets the test's texts as they are.
+	// asWritten sends the test's SQL to PostgreSQL without translating it from MySQL's syntax.
 	asWritten bool
 	wrap      func(driver.Connector) driver.Connector
-	// oneByOne: AT gets a connector of MySQL's driver itself, and cannot send statements
-	// together.
+	// oneByOne gives AT the MySQL driver's own connector, on which it cannot send several statements together.
 	oneByOne bool
-	// ownServers: the test changes settings of a whole server.
+	// ownServers gives the test dedicated servers, because it changes server-wide settings.
 	ownServers bool
-	// newest: the test runs on the newest versions of MySQL and PostgreSQL, too.
+	// newest also runs the test on the newest versions of MySQL and PostgreSQL.
 	newest bool
 }
 
@@ -102,7 +101,7 @@ func partsOnMySQL(s settings, ddl []string, test func(t *testing.T, e *env)) map
 	return parts
 }
 
-// onMariaDB runs a test of what only that server does.
+// onMariaDB opens a test database on MariaDB, for behaviour that only this server has.
 func onMariaDB(t *testing.T, s settings, ddl []string) *env {
 	t.Helper()
 	cfg, err := mysql.ParseDSN(testenv.MariaDB(t))
@@ -116,8 +115,8 @@ func onMariaDB(t *testing.T, s settings, ddl []string) *env {
 
 func onSQLite(t testing.TB, s settings, ddl ...string) *env {
 	t.Helper()
-	// Only the plain connection leaves waiting for the file to the driver. No disk is waited for, since the other one waits
-	// for BusyWait at most.
+	// Only the plain connection lets the driver wait for the file lock. Syncing to disk is off, because AT's connection
+	// waits for at most BusyWait.
 	dsn := filepath.Join(t.TempDir(), "test.db") + "?_pragma=journal_mode(wal)&_pragma=synchronous(off)" + s.dsnSuffix
 	return open(t, schema.SQLite, sqliteConnector{dsn}, sqliteConnector{dsn + "&_pragma=busy_timeout(60000)"}, s, ddl)
 }
@@ -169,7 +168,7 @@ func open(t testing.TB, d schema.Dialect, inner, plain driver.Connector, s setti
 	return e
 }
 
-// onEachDatabase runs a test on each of them, on PostgreSQL and on SQLite.
+// onEachDatabase runs a test on each server of MySQL's dialect, on PostgreSQL and on SQLite.
 func onEachDatabase(t *testing.T, s settings, ddl []string, test func(t *testing.T, e *env)) {
 	t.Helper()
 	testenv.Together(t, partsOnEach(s, ddl, test))
@@ -187,11 +186,11 @@ func partsOnEach(s settings, ddl []string, test func(t *testing.T, e *env)) map[
 	return parts
 }
 
-// long has each test run on every database.
+// long makes each test run on every database.
 var long = flag.Bool("long", false, "run each test on MariaDB and on MySQL, also where one of the two is enough")
 
-// onEachDialect is onEachDatabase for what the connector does whatever the server answers:
-// MySQL's dialect has one turn.
+// onEachDialect is like onEachDatabase, for behaviour that does not depend on the server. Without -long, it tests
+// MySQL's dialect on only one server.
 func onEachDialect(t *testing.T, s settings, ddl []string, test func(t *testing.T, e *env)) {
 	t.Helper()
 	parts := partsOnEach(s, ddl, test)
@@ -201,8 +200,8 @@ func onEachDialect(t *testing.T, s settings, ddl []string, test func(t *testing.
 	testenv.Together(t, parts)
 }
 
-// each runs a subtest for every case on the one database: with the rows that stock has at
-// first, without undo records, and with a coordinator that knows of no transaction.
+// each runs a subtest for every case on the same database. Before each case, it restores the initial rows of stock,
+// deletes the undo records, and resets the coordinator.
 func each[C any](t *testing.T, e *env, cases map[string]C, test func(t *testing.T, name string, c C)) {
 	t.Helper()
 	for name, c := range cases {
@@ -219,7 +218,7 @@ func each[C any](t *testing.T, e *env, cases map[string]C, test func(t *testing.
 	e.in(t)
 }
 
-// in has the subtest t told what goes wrong from now on.
+// in makes e report failures to the subtest t from now on.
 func (e *env) in(t testing.TB) *env {
 	e.t, e.tc.t = t, t
 	return e
@@ -231,7 +230,7 @@ func (e *env) global() (context.Context, string) {
 	return xid.NewContext(e.t.Context(), x), x
 }
 
-// run executes outside of any global transaction, on a connection without AT.
+// run executes a statement outside of any global transaction, on a connection without AT.
 func (e *env) run(statement string, args ...any) {
 	e.t.Helper()
 	_, err := e.plain.Exec(statement, args...)
@@ -244,7 +243,7 @@ func (e *env) exec(ctx context.Context, statement string, args ...any) {
 	require.NoError(e.t, err, statement)
 }
 
-// dump is a query's result as text.
+// dump returns a query's result as text.
 func (e *env) dump(query string, args ...any) string {
 	e.t.Helper()
 	rows, err := e.plain.Query(query, args...)
@@ -287,13 +286,13 @@ func (e *env) undoRows() string {
 	return strings.TrimSpace(e.dump("SELECT COUNT(*) FROM undo_log"))
 }
 
-// clean sees that the pool's connections carry no transaction over: each of
-// them sees and changes the table at once.
+// clean checks that no pooled connection is still inside of a transaction, and that no lock on the table is left
+// behind. It deletes the table's rows to test that.
 func (e *env) clean(table string) {
 	e.t.Helper()
 	e.db.SetMaxOpenConns(1)
 	if e.dialect == schema.MySQL {
-		_, err := e.db.ExecContext(e.t.Context(), "SET TRANSACTION READ WRITE") // refused inside of one
+		_, err := e.db.ExecContext(e.t.Context(), "SET TRANSACTION READ WRITE") // MySQL refuses this inside of a transaction.
 		require.NoError(e.t, err, "the pooled connection is inside a transaction")
 	}
 	// A cancelled transaction is rolled back by a goroutine of database/sql.
@@ -305,8 +304,8 @@ func (e *env) clean(table string) {
 	}, patience, 10*time.Millisecond, "a lock was left behind")
 }
 
-// changeByKey changes, deletes and inserts a row whose key has a type, and rolls that back. The key is a literal in SQL, and
-// an argument; locks have it as Java writes it.
+// changeByKey updates, deletes and inserts a row whose key has the declared type, and rolls these changes back. literal
+// is the key in SQL, arg is the key as an argument, and lock is the key as Java writes it in a lock key.
 func (e *env) changeByKey(table, declared, literal, placeholder string, arg any, lock string) {
 	e.t.Helper()
 	e.run("CREATE TABLE " + table + " (k " + declared + " NOT NULL PRIMARY KEY, v INT)")

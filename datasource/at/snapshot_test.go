@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A program that locks a row first, and then reads others, sees what was committed before it had the lock: MySQL's
-// snapshot begins with the first plain SELECT of the program's own.
+// A program that first locks a row and then reads other rows must see everything that was committed before it got the
+// lock. So MySQL's snapshot must begin at the program's first plain SELECT, and not at a query of AT.
 func TestLockingFirstShowsTheLatestRows(t *testing.T) {
 	statements := map[string]string{
 		"update": "UPDATE stock SET n = n WHERE id = 1", "delete": "DELETE FROM stock WHERE id = 3",
@@ -35,12 +35,13 @@ func TestLockingFirstShowsTheLatestRows(t *testing.T) {
 	})
 }
 
-// Others may insert rows while an INSERT … SELECT waits. Those are not taken for its own.
+// Other sessions may insert rows while an INSERT … SELECT waits. AT must not mistake those rows for the statement's
+// own.
 func TestRowsInsertedDuringAnInsertSelect(t *testing.T) {
 	ddl := append(stock, "CREATE TABLE made (id INTEGER AUTO_INCREMENT PRIMARY KEY, n INTEGER)")
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
 		if e.dump("SELECT @@innodb_autoinc_lock_mode") != "2\n" {
-			return // others wait for the statement
+			return // In other lock modes, other inserts wait for the statement.
 		}
 		other, err := e.plain.Begin()
 		require.NoError(t, err)

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// stamped is a table whose triggers write the time into each changed row, and one that they
-// write into for new rows, too.
+// createStampedTables creates three tables whose triggers write the current time into a row: item on UPDATE, birth on
+// INSERT, and entry on both.
 func stamped(e *env) {
 	e.run("CREATE TABLE item (id INTEGER NOT NULL PRIMARY KEY, v INTEGER, changed TIMESTAMP(6) NULL)")
 	e.run("CREATE TABLE entry (id INTEGER NOT NULL PRIMARY KEY, v INTEGER, changed TIMESTAMP(6) NULL)")
@@ -50,8 +50,8 @@ func onStamped(t *testing.T, s settings, test func(t *testing.T, e *env)) {
 	testenv.Together(t, parts)
 }
 
-// A trigger that only writes the time into a changed row does not keep the row from being
-// restored, in whatever order its changes are undone.
+// A trigger that only writes the current time into a changed row does not prevent a rollback, whatever the sequence of
+// changes to undo.
 func TestRowsThatTriggersStampAreRestored(t *testing.T) {
 	onStamped(t, settings{}, func(t *testing.T, e *env) {
 		for name, statements := range map[string][]string{
@@ -71,7 +71,7 @@ func TestRowsThatTriggersStampAreRestored(t *testing.T) {
 						e.in(t)
 						all := "SELECT id, v FROM " + table + " ORDER BY id"
 						ctx, x := e.global()
-						if one { // local transaction
+						if one { // Run all statements in one local transaction.
 							tx, err := e.db.BeginTx(ctx, nil)
 							require.NoError(t, err)
 							for _, s := range statements {
@@ -96,7 +96,7 @@ func TestRowsThatTriggersStampAreRestored(t *testing.T) {
 	})
 }
 
-// What the triggers write is not compared, all else is.
+// The check for dirty rows ignores the timestamp columns that triggers write, and compares all other columns.
 func TestDirtyRowsThatTriggersStamp(t *testing.T) {
 	onStamped(t, settings{}, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -109,7 +109,7 @@ func TestDirtyRowsThatTriggersStamp(t *testing.T) {
 		require.ErrorContains(t, err, "row id=1, column v: expected 5, found 6")
 		assert.NotContains(t, err.Error(), "changed before", "the time is no evidence")
 
-		e.run("UPDATE item SET v = 5 WHERE id = 1") // now the time alone is another one
+		e.run("UPDATE item SET v = 5 WHERE id = 1") // Now only the timestamp differs.
 		for range 2 {
 			status, err = e.connector.Resource().Rollback(t.Context(), branch)
 			require.NoError(t, err)
@@ -119,7 +119,8 @@ func TestDirtyRowsThatTriggersStamp(t *testing.T) {
 	})
 }
 
-// The same holds for a column that sets its own time. It gets its old value back.
+// The check for dirty rows also ignores a column with ON UPDATE CURRENT_TIMESTAMP. A rollback restores that column's
+// old value.
 func TestDirtyRowsThatTellTheirTime(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE item (id INTEGER PRIMARY KEY, v INTEGER, changed TIMESTAMP(6) NULL ON UPDATE CURRENT_TIMESTAMP(6))",
@@ -143,7 +144,7 @@ func TestDirtyRowsThatTellTheirTime(t *testing.T) {
 	})
 }
 
-// A migration may add such a trigger while services run that know the table without it.
+// A migration may add a timestamp trigger while running services have the table's old definition cached.
 func TestTriggersThatAreNewerThanTheKnownTable(t *testing.T) {
 	parts := partsOnEach(settings{}, nil, func(t *testing.T, e *env) {
 		e.run("CREATE TABLE item (id INTEGER NOT NULL PRIMARY KEY, v INTEGER, changed TIMESTAMP(6) NULL)")
@@ -182,8 +183,8 @@ func TestTransactionsInTurnOnAStampedRow(t *testing.T) {
 	})
 }
 
-// The rollback of a DELETE gives the row its old time back, unless a trigger writes into new rows:
-// such a DELETE is refused.
+// The rollback of a DELETE restores the row's old timestamp. If a trigger would overwrite the timestamp of the restored
+// row, AT refuses the DELETE.
 func TestDeletesFromStampedTables(t *testing.T) {
 	onStamped(t, settings{}, func(t *testing.T, e *env) {
 		all := e.dump("SELECT * FROM item ORDER BY id") + e.dump("SELECT * FROM birth ORDER BY id")
@@ -199,8 +200,8 @@ func TestDeletesFromStampedTables(t *testing.T) {
 	})
 }
 
-// The user need not have the right to write the column that a trigger sets. On MySQL the right
-// TRIGGER shows that there is one.
+// The user needs no privilege to write a column that a trigger sets. On MySQL, the user needs the TRIGGER privilege to
+// see the trigger.
 func TestStampedColumnsThatTheUserMayNotWrite(t *testing.T) {
 	onStamped(t, settings{}, func(t *testing.T, e *env) {
 		undoLog := "GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER"
@@ -220,13 +221,13 @@ func TestStampedColumnsThatTheUserMayNotWrite(t *testing.T) {
 	})
 }
 
-// Triggers change rows whatever a statement assigns, which the count of changed rows shows.
+// A trigger can change a row even if the statement assigns its old values, and that affects the count of changed rows.
 func TestCountsOfStampedRows(t *testing.T) {
 	for _, found := range []bool{false, true} {
 		s := settings{dsn: func(c *mysql.Config) { c.ClientFoundRows = found }}
 		onMySQL(t, s, nil, func(t *testing.T, e *env) {
 			stamped(e)
-			e.run("CREATE TRIGGER birth_day BEFORE UPDATE ON birth FOR EACH ROW SET NEW.made = CURDATE()") // mostly the same
+			e.run("CREATE TRIGGER birth_day BEFORE UPDATE ON birth FOR EACH ROW SET NEW.made = CURDATE()") // This value rarely changes.
 			e.run("UPDATE birth SET v = v")
 			for _, statement := range []string{
 				"UPDATE birth SET v = v",

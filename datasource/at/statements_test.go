@@ -24,7 +24,7 @@ var stock = []string{
 
 const allStock = "SELECT id, n, note FROM stock ORDER BY id"
 
-// Each statement kind alone, and all of them in one branch, is undone.
+// A rollback undoes each kind of statement, both alone and combined in one branch.
 func TestRollbackUndoesEveryStatement(t *testing.T) {
 	cases := map[string][]string{
 		"insert":      {"INSERT INTO stock (id, n, note) VALUES (7, 70, 'x'), (8, 80, NULL)"},
@@ -87,15 +87,15 @@ func TestCommitDeletesUndoRecords(t *testing.T) {
 	})
 }
 
-// refusedUpdate is the beginning of statements that AT refuses and the database takes.
+// refusedUpdate has, for each dialect, the beginning of a statement that AT refuses and the database accepts.
 var refusedUpdate = map[schema.Dialect]string{
 	schema.MySQL:      "UPDATE stock SET note = NULL WHERE id = 1 AND (@seen := id) = 1 AND n < ",
 	schema.SQLite:     "UPDATE OR FAIL stock SET note = NULL WHERE id = 1 AND n < ",
 	schema.PostgreSQL: "WITH w AS (UPDATE stock SET note = NULL WHERE id = 1 RETURNING n, n + 0) SELECT n FROM w WHERE n < ",
 }
 
-// What AT would refuse inside a global transaction goes to the driver outside
-// of one, so nothing looks at it.
+// Outside of a global transaction, a statement goes to the driver without being parsed, even if AT would refuse it
+// inside of one.
 func TestOutsideNothingIsParsed(t *testing.T) {
 	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
 		refused := refusedUpdate[e.dialect] + "11"
@@ -106,7 +106,7 @@ func TestOutsideNothingIsParsed(t *testing.T) {
 
 		e.exec(t.Context(), refused)
 		assert.Equal(t, "1|10|<nil>\n", e.dump(allStock+" LIMIT 1"))
-		inTry := xid.WithBranchType(ctx, xid.TypeTCC) // its cancel gives back what it writes
+		inTry := xid.WithBranchType(ctx, xid.TypeTCC) // A try's writes are undone by its cancel function, not by AT.
 		e.exec(inTry, "UPDATE stock SET n = 12 WHERE id = 1")
 		inside, err := e.db.BeginTx(inTry, nil)
 		require.NoError(t, err)
@@ -124,8 +124,7 @@ func TestOutsideNothingIsParsed(t *testing.T) {
 	})
 }
 
-// protectedByReturning need not be refused where the database tells which rows
-// a statement changed.
+// protectedByReturning lists the statements that AT need not refuse if the database can return the changed rows.
 var protectedByReturning = map[string]bool{
 	"INSERT INTO named (v) VALUES (1)": true,
 }
@@ -189,7 +188,7 @@ func TestAFailingStatementLeavesTheTransactionUsable(t *testing.T) {
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "INSERT INTO stock (id) VALUES (2)")
 		require.Error(t, err, "the key is taken")
-		if e.dialect == schema.PostgreSQL { // there it aborts the transaction
+		if e.dialect == schema.PostgreSQL { // On PostgreSQL, the error aborts the transaction.
 			require.ErrorIs(t, tx.Commit(), at.ErrMustRollBack)
 			assert.Empty(t, e.tc.branchesOf(x))
 			assert.Equal(t, before, e.dump(allStock))
@@ -202,8 +201,7 @@ func TestAFailingStatementLeavesTheTransactionUsable(t *testing.T) {
 	})
 }
 
-// What was taken back by a savepoint is not undone again, nor taken for a
-// foreign write.
+// A change that was rolled back to a savepoint is not undone again, and is not mistaken for another writer's change.
 func TestSavepoints(t *testing.T) {
 	cases := map[string][]string{
 		"one row changed before and after": {"UPDATE stock SET n = 11 WHERE id = 1", "SAVEPOINT s", "UPDATE stock SET n = 12 WHERE id = 1", "DELETE FROM stock WHERE id = 2",
@@ -231,7 +229,7 @@ func TestSavepoints(t *testing.T) {
 	})
 }
 
-// A transaction whose changes were all taken back is no branch.
+// If all of a transaction's changes were rolled back to a savepoint, it registers no branch.
 func TestASavepointMayTakeEverythingBack(t *testing.T) {
 	onEachDialect(t, settings{}, stock, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -302,7 +300,7 @@ func TestALocalTransactionBelongsToOneGlobalTransaction(t *testing.T) {
 		other, _ := e.global()
 		tx, err := e.db.Begin()
 		require.NoError(t, err)
-		_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // after which it cannot join
+		_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // After this change, it cannot join a global transaction.
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE stock SET n = 0")
 		require.ErrorIs(t, err, at.ErrMismatch, "begun outside")

@@ -14,14 +14,14 @@ import (
 // transactions.
 type stmt struct {
 	conn *conn
-	// inner is the driver's statement on the current physical connection, or nil while it is not prepared there. first
-	// is the driver's statement from PrepareContext, which is kept to convert arguments while inner is nil.
+	// inner is the driver's statement on the current physical connection, or nil while it is not prepared there.
+	// original is the driver's statement from PrepareContext, which is kept to convert arguments while inner is nil.
 	inner, first driver.Stmt
 	inputs       int
 	query        string
 	// parsed is nil until the statement first runs in a global transaction.
 	parsed *sqlparse.Statement
-	// epoch is the value of physical.epoch when inner was prepared.
+	// epoch is the value of physicalConn.epoch when inner was prepared.
 	epoch int
 }
 
@@ -115,6 +115,8 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	return s.conn.rowsOf(s.execute(ctx, scope, args, true))
 }
 
+// execute runs the statement in the executor. If the pooled connection turns out to be dead, it tries once more on a
+// new connection.
 func (s *stmt) execute(ctx context.Context, scope exec.Scope, args []driver.NamedValue, query bool) (exec.Result, error) {
 	result, err := s.attempt(ctx, scope, args, query)
 	if s.conn.revive(ctx, err, s.conn.inner.statements-1) {

@@ -11,8 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Two services lock the same row when the database takes their names for one table, and
-// only then.
+// Two spellings of a table name give the same lock key if, and only if, the database treats them as the same table.
 func TestTableNamesAreComparedAsTheDatabaseDoes(t *testing.T) {
 	testenv.Together(t, map[string]func(*testing.T){
 		"MariaDB": func(t *testing.T) {
@@ -39,7 +38,7 @@ func TestTableNamesAreComparedAsTheDatabaseDoes(t *testing.T) {
 	})
 }
 
-// openNamed has a table orders besides.
+// openNamed opens a MySQL database with the given DDL and an additional table, orders.
 func openNamed(t *testing.T, dsn string, ddl ...string) *env {
 	cfg, err := mysql.ParseDSN(dsn)
 	require.NoError(t, err)
@@ -51,7 +50,7 @@ func openNamed(t *testing.T, dsn string, ddl ...string) *env {
 
 func (e *env) own() string { return strings.TrimSpace(e.dump("SELECT DATABASE()")) }
 
-// sameRow checks what a change of the row with the id 1 locks, by each name of its table.
+// sameRow checks that changing the row with id 1 takes the lock key locked, under each of the table's names.
 func (e *env) sameRow(locked string, names ...string) {
 	e.t.Helper()
 	for _, name := range names {

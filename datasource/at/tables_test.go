@@ -17,13 +17,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// onTable is a statement on a table of its own, whose name is "item" in all texts.
+// onTable is a statement with its own table, which is called "item" in the SQL.
 type onTable struct {
-	ddl, rows string // the latter is behind VALUES
+	ddl, rows string // rows is the text that follows VALUES.
 	everyday
 }
 
-// checkTables runs each statement on two equal tables, outside of global transactions and in one, and rolls that back.
+// checkTables runs each statement on two identical tables: on one without a global transaction, and on the other in a
+// global transaction that it then rolls back.
 func checkTables(t *testing.T, cases []onTable) {
 	t.Helper()
 	testenv.Together(t, partsOnEach(settings{}, nil, func(t *testing.T, e *env) {
@@ -55,7 +56,7 @@ func checkTables(t *testing.T, cases []onTable) {
 	}))
 }
 
-// A row is also met by a value that it has because none was given, as in tables that mark rows as deleted.
+// An upsert can conflict with a row through the default of a column that it omits, as in tables with soft deletes.
 func TestUpsertsThatMeetRowsByADefault(t *testing.T) {
 	key := "(id INTEGER PRIMARY KEY, mail VARCHAR(40) NOT NULL, n INTEGER, gone BIGINT NOT NULL DEFAULT 0, kind VARCHAR(9) NOT NULL DEFAULT 'it''s', UNIQUE (mail, gone, kind))"
 	rows := "(1, 'ann', 1, 0, 'it''s'), (2, 'bob', 1, 77, 'it''s')"
@@ -74,7 +75,7 @@ func TestUpsertsThatMeetRowsByADefault(t *testing.T) {
 	})
 }
 
-// With NO_AUTO_VALUE_ON_ZERO, 0 is a key as any other.
+// With NO_AUTO_VALUE_ON_ZERO, 0 is an ordinary key.
 func TestUpsertsOfTheRowZero(t *testing.T) {
 	onMySQL(t, session("SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO'"), []string{
 		"CREATE TABLE t (id INTEGER AUTO_INCREMENT PRIMARY KEY, n INTEGER)", "INSERT INTO t VALUES (1, 1)", "UPDATE t SET id = 0",
@@ -89,7 +90,7 @@ func TestUpsertsOfTheRowZero(t *testing.T) {
 	})
 }
 
-// ORMs write new rows beside those that exist, to save a list of both. The database may generate a part of the key only.
+// To save a list, ORMs send new and existing rows in one upsert. The database may generate only a part of the key.
 func TestUpsertsWithAGeneratedPartOfTheKey(t *testing.T) {
 	key := "(id INTEGER AUTO_INCREMENT, locale VARCHAR(9), n INTEGER, PRIMARY KEY (id, locale))"
 	rows := "(1, 'en', 1), (2, 'en', 2)"
@@ -99,8 +100,8 @@ func TestUpsertsWithAGeneratedPartOfTheKey(t *testing.T) {
 	})
 }
 
-// Where capitals do not count in a key, an INSERT may write that of the row that it updates in another way. It may give no row
-// another key.
+// If a key is case-insensitive, an upsert may write the key of the row that it updates in a different case. It must not
+// give a row a different key.
 func TestUpsertsThatWriteAKey(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
 		key := "VARCHAR(9) COLLATE utf8mb4_general_ci"
@@ -132,7 +133,8 @@ func TestUpsertsThatWriteAKey(t *testing.T) {
 	})
 }
 
-// A migration may change a default while programs run. With the former one, a rollback would leave a new row, or delete that of others.
+// A migration may change a default while programs run. If AT used the old default, a rollback would leave a new row
+// behind, or delete another writer's row.
 func TestDefaultsThatChangeMeanwhile(t *testing.T) {
 	onMySQL(t, settings{}, []string{
 		"CREATE TABLE member (id INTEGER AUTO_INCREMENT PRIMARY KEY, mail VARCHAR(9), gone INTEGER NOT NULL DEFAULT 0, n INTEGER, UNIQUE (mail, gone))",
@@ -141,7 +143,7 @@ func TestDefaultsThatChangeMeanwhile(t *testing.T) {
 	}, func(t *testing.T, e *env) {
 		all := func() string { return e.dump("SELECT * FROM member") + e.dump("SELECT * FROM owned") }
 		before := all()
-		for _, id := range []string{"2", "1"} { // the first makes the tables known
+		for _, id := range []string{"2", "1"} { // The first round caches the table definitions.
 			ctx, x := e.global()
 			e.exec(ctx, "INSERT INTO member (mail, n) VALUES ('ann', 1) ON DUPLICATE KEY UPDATE n = 1")
 			e.exec(ctx, "INSERT INTO owned (id, n) VALUES ("+id+", 7)")
@@ -153,7 +155,8 @@ func TestDefaultsThatChangeMeanwhile(t *testing.T) {
 	})
 }
 
-// So may a unique index that a migration adds. A rollback would take a row that is met there for a new one, and delete it.
+// A migration may add a unique index while programs run. If AT missed the index, it would mistake a conflicting row for
+// a new row, and a rollback would delete it.
 func TestUniqueIndexesThatAreAddedMeanwhile(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
 		key := map[schema.Dialect]string{schema.MySQL: "INTEGER AUTO_INCREMENT PRIMARY KEY", schema.SQLite: "INTEGER PRIMARY KEY", schema.PostgreSQL: "SERIAL PRIMARY KEY"}[e.dialect]
@@ -173,7 +176,7 @@ func TestUniqueIndexesThatAreAddedMeanwhile(t *testing.T) {
 			e.run("CREATE TABLE " + item + " (id " + key + ", mail VARCHAR(9), n INTEGER)")
 			e.run("INSERT INTO " + item + " (mail, n) VALUES ('ann', 1), ('bob', 2), ('zoe', 3)")
 			ctx, x := e.global()
-			e.exec(ctx, "UPDATE "+item+" SET n = 9") // now the table is known
+			e.exec(ctx, "UPDATE "+item+" SET n = 9") // This caches the table's definition.
 			e.tc.rollback(x)
 			e.run("CREATE UNIQUE INDEX mail_of_" + item + " ON " + item + " (mail)")
 			before := e.dump("SELECT * FROM " + item + " ORDER BY id")
@@ -185,7 +188,7 @@ func TestUniqueIndexesThatAreAddedMeanwhile(t *testing.T) {
 	})
 }
 
-// A migration of SQLite that fails is corrected and run again. Both give the schema the same version.
+// A SQLite migration may be rolled back, corrected and run again. Both runs give the schema the same version number.
 func TestASchemaThatWasTakenBack(t *testing.T) {
 	e := onSQLite(t, settings{config: func(c *at.Config) { c.GlobalLocks = true }}, "CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER)", "INSERT INTO item VALUES (1, 1)")
 	for i, texts := range [][]string{
@@ -214,7 +217,8 @@ func TestASchemaThatWasTakenBack(t *testing.T) {
 	}
 }
 
-// A column may round what a program gives it, and the row that has the rounded value is met.
+// A column may round the value that a program supplies. The upsert then conflicts with the row that has the rounded
+// value.
 func TestUpsertsThatMeetRowsByARoundedValue(t *testing.T) {
 	at := time.Date(2024, 3, 5, 6, 7, 8, 765_432_000, time.UTC)
 	moments := func(precise string) string {
@@ -233,7 +237,7 @@ func TestUpsertsThatMeetRowsByARoundedValue(t *testing.T) {
 	})
 }
 
-// Partitioned tables have the column in their primary key by which the rows are divided.
+// The primary key of a partitioned table includes the partitioning column.
 func TestKeysWithMoreThanANumber(t *testing.T) {
 	day := time.Date(2024, 3, 5, 0, 0, 0, 0, time.UTC)
 	byDay := "(id INTEGER, day DATE, n INTEGER, PRIMARY KEY (id, day))"
@@ -242,7 +246,7 @@ func TestKeysWithMoreThanANumber(t *testing.T) {
 		{"(id INTEGER, tenant INTEGER NOT NULL DEFAULT 7, n INTEGER, PRIMARY KEY (id, tenant))", "", everyday{"INSERT INTO item (id, n) VALUES (1, 2)", nil, ""}},
 		{byDay, "(1, '2024-03-05', 1)", everyday{"UPDATE item SET id = ?, day = ?, n = ? WHERE id = ?", []any{1, day, 7, 1}, "MySQL MariaDB PostgreSQL"}},
 		{"(id INTEGER PRIMARY KEY, n INTEGER)", "", everyday{"INSERT INTO item VALUES (?, ?)", []any{5.0, 1}, "MySQL MariaDB"}}, // decoded from JSON
-		{"(id INTEGER PRIMARY KEY DEFAULT 5, n INTEGER)", "(5, 1)", everyday{"INSERT INTO item (n) VALUES (2)", nil, "SQLite"}}, // which takes no notice of it
+		{"(id INTEGER PRIMARY KEY DEFAULT 5, n INTEGER)", "(5, 1)", everyday{"INSERT INTO item (n) VALUES (2)", nil, "SQLite"}}, // SQLite ignores this default.
 		{"(id UUID PRIMARY KEY, n INTEGER)", "('a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', 1)", everyday{"UPDATE item SET id = ?, n = 7", []any{"A0EEBC99-9c0b-4ef8-bb6d-6bb9bd380a11"}, "PostgreSQL"}},
 		{"(code CHAR(8) PRIMARY KEY, n INTEGER)", "('a', 1)", everyday{"UPDATE item SET code = ?, n = ? WHERE code = ?", []any{"a", 7, "a"}, ""}},
 	})
@@ -258,7 +262,7 @@ func TestTablesThatNeedNoKeyOrHaveUnusualColumns(t *testing.T) {
 	})
 }
 
-// A migration drops columns that programs have ceased to use, while they run.
+// A migration may drop an unused column while programs run.
 func TestColumnsThatAreDroppedMeanwhile(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
 		for i, statement := range []string{
@@ -276,7 +280,7 @@ func TestColumnsThatAreDroppedMeanwhile(t *testing.T) {
 				all := "SELECT id, n FROM " + item + " ORDER BY id"
 				e.run("CREATE TABLE " + item + " (id INTEGER PRIMARY KEY, n INTEGER, old INTEGER)")
 				e.run("INSERT INTO " + item + " VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3)")
-				if e.dialect == schema.PostgreSQL { // undo records have such a column only where it was changed
+				if e.dialect == schema.PostgreSQL { // Undo records include a POINT column only if it was changed.
 					e.run("ALTER TABLE " + item + " ADD COLUMN place POINT")
 				}
 				before := e.dump(all)
@@ -292,7 +296,7 @@ func TestColumnsThatAreDroppedMeanwhile(t *testing.T) {
 				e.tc.rollback(x)
 				e.run("ALTER TABLE " + item + " DROP COLUMN old")
 				ctx, x = e.global()
-				if explicit && e.dialect != schema.PostgreSQL { // where a failure ends the transaction
+				if explicit && e.dialect != schema.PostgreSQL { // On PostgreSQL, a failed attempt would abort the transaction.
 					tx, err := e.db.BeginTx(ctx, nil)
 					require.NoError(t, err)
 					_, err = tx.ExecContext(ctx, statement)
@@ -309,7 +313,7 @@ func TestColumnsThatAreDroppedMeanwhile(t *testing.T) {
 	})
 }
 
-// A program may migrate through the data source itself, as ORMs do: it makes a table anew, and adds a trigger.
+// A program may migrate through the data source itself, as ORMs do. This test recreates a table, and adds a trigger.
 func TestMigrationsThroughTheDataSource(t *testing.T) {
 	onEachDatabase(t, settings{}, []string{"CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER)"}, func(t *testing.T, e *env) {
 		for _, columns := range []string{"id INTEGER PRIMARY KEY, n INTEGER, old INTEGER", "id INTEGER PRIMARY KEY, n INTEGER", "id INTEGER PRIMARY KEY, n INTEGER"} {
@@ -338,7 +342,7 @@ func TestMigrationsThroughTheDataSource(t *testing.T) {
 		}[e.dialect])
 		require.NoError(t, err)
 		ctx, x := e.global()
-		if e.dialect == schema.PostgreSQL { // others still see the table without the trigger
+		if e.dialect == schema.PostgreSQL { // Other sessions still see the table without the trigger.
 			var n int
 			require.ErrorIs(t, e.db.QueryRowContext(ctx, "SELECT n FROM item FOR UPDATE").Scan(&n), sql.ErrNoRows)
 		}
@@ -349,7 +353,7 @@ func TestMigrationsThroughTheDataSource(t *testing.T) {
 	})
 }
 
-// ORMs ask for the type of a driver's error without unwrapping it.
+// ORMs check the type of a driver's error without unwrapping it.
 func TestErrorsOfTheDriverKeepTheirTypes(t *testing.T) {
 	onEachDatabase(t, settings{}, []string{"CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER UNIQUE)", "INSERT INTO item VALUES (1, 1), (2, 2)"}, func(t *testing.T, e *env) {
 		for _, s := range []everyday{
@@ -373,7 +377,7 @@ func TestErrorsOfTheDriverKeepTheirTypes(t *testing.T) {
 	})
 }
 
-// A column may also get another type.
+// A migration may change a column's type while programs run.
 func TestColumnsThatGetAnotherTypeMeanwhile(t *testing.T) {
 	onEachDatabase(t, settings{}, []string{"CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER, code INTEGER)", "INSERT INTO item VALUES (1, 1, 1)"}, func(t *testing.T, e *env) {
 		for range 2 {
@@ -388,7 +392,7 @@ func TestColumnsThatGetAnotherTypeMeanwhile(t *testing.T) {
 	})
 }
 
-// Phase two has cached the column's former type.
+// A rollback must notice a column's new type, although phase two has cached the old type.
 func TestARollbackLearnsTheTypeOfAColumn(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE item (id INTEGER PRIMARY KEY, n INTEGER)", "INSERT INTO item VALUES (1, 1)")
 	ctx, x := e.global()
@@ -433,7 +437,8 @@ func TestStatementsSeeRowsThatAreNewerThanTheirSnapshot(t *testing.T) {
 	})
 }
 
-// A migration may end between the look at a table's schema and the statement, whose snapshot is older then.
+// A migration may finish between AT's schema check and the statement. The statement's snapshot is then older than the
+// schema.
 func TestAMigrationBehindTheSnapshot(t *testing.T) {
 	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, stock, func(t *testing.T, e *env) {
 		var once sync.Once

@@ -18,7 +18,7 @@ var withLines = append([]string{
 	"CREATE TABLE line (id INT PRIMARY KEY, item INT, FOREIGN KEY (item) REFERENCES item (id) ON DELETE CASCADE)",
 }, "INSERT INTO line VALUES (1, 1), (2, 1), (3, 2)")
 
-// withSetting opens a database whose DSN has a setting for the data source only.
+// withSetting opens a database with a DSN parameter that applies to AT's data source, but not to the plain pool.
 func withSetting(t *testing.T, dsn, name, value string) *env {
 	cfg, err := mysql.ParseDSN(dsn)
 	require.NoError(t, err)
@@ -31,7 +31,8 @@ func withSetting(t *testing.T, dsn, name, value string) *env {
 	return open(t, schema.MySQL, inner, plain, settings{}, withLines)
 }
 
-// behindLock runs work while another session locks a table's rows, until work has waited longer than the limit, or ends.
+// behindLock runs work while another session locks a table's rows. It releases the locks when work has waited longer
+// than the time limit, or has finished.
 func (e *env) behindLock(table string, work func()) {
 	holder, err := e.plain.Begin()
 	require.NoError(e.t, err)
@@ -53,7 +54,8 @@ func (e *env) behindLock(table string, work func()) {
 	work()
 }
 
-// MySQL's limit is for SELECTs, so it must not end a write by way of its images.
+// MySQL's max_execution_time applies only to SELECTs. It must not make a write fail through the SELECTs that read its
+// images.
 func TestImagesDoNotInheritMaxExecutionTime(t *testing.T) {
 	parts := map[string]func(*testing.T){}
 	for statement, locked := range map[string]string{

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// AT's own statements go to MySQL several at a time; the application's texts may not, whatever
-// hides the second statement.
+// AT sends its own statements to MySQL in multi-statement texts. An application's text must still be limited to one
+// statement, however the second statement is disguised.
 func TestApplicationsTextsHoldOneStatement(t *testing.T) {
 	ddl := []string{"CREATE TABLE t (id INT PRIMARY KEY, name VARCHAR(40))", "INSERT INTO t VALUES (1, 'one')"}
 	for _, interpolate := range []bool{false, true} {
@@ -63,8 +63,7 @@ func TestApplicationsTextsHoldOneStatement(t *testing.T) {
 	}
 }
 
-// Rows are found by whatever their keys are, also if a text of several statements cannot
-// hold the value.
+// AT finds rows by any key value, including values that cannot be written as literals in a multi-statement text.
 func TestKeysOfAllKindsBeginTransactions(t *testing.T) {
 	ddl := []string{"CREATE TABLE t (name VARCHAR(40) COLLATE utf8mb4_bin PRIMARY KEY, n INT)"}
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {

@@ -22,7 +22,8 @@ var wholesale = []struct{ name, columns, rows string }{
 	{"stock", "w INT, i INT, quantity INT, ordered INT, PRIMARY KEY (w, i)", "(1, 1, 50, 0), (1, 2, 12, 0)"},
 }
 
-// wholesaleWork is New-Order, Payment, Order-Status, Delivery and Stock-Level. Each placeholder is the time.
+// wholesaleWork has the TPC-C transactions New-Order, Payment, Order-Status, Delivery and Stock-Level. Each placeholder
+// takes a timestamp.
 var wholesaleWork = [][]string{{
 	"SELECT name, tax FROM customer JOIN warehouse USING (w) WHERE w = 1 AND d = 1 AND c = 1",
 	"SELECT next_o FROM district WHERE w = 1 AND d = 1 FOR UPDATE",

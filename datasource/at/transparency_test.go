@@ -18,7 +18,8 @@ import (
 
 // These tests cover work that AT adds or defers, and that a program must not notice.
 
-// reserving grants reservations after it has refused some. Registrations pass its queue, as on a shared store.
+// reserving is a coordinator that refuses a number of reservations, and then grants them. Registrations bypass its
+// queue, as they do on a shared store.
 type reserving struct {
 	rm.Coordinator
 	refusals atomic.Int64
@@ -39,7 +40,8 @@ func (r *reserving) ReserveLocks(_ context.Context, wanted rm.Reservation) error
 
 func withReservations(c *at.Config) { new(reserving).wrap(c) }
 
-// affectsOneRow runs each statement as the first of a transaction, and as a later one.
+// affectsOneRow checks that each statement affects one row, both as the first statement of a transaction and as a later
+// one.
 func (e *env) affectsOneRow(statements map[string][]any) {
 	for statement, args := range statements {
 		for _, first := range []bool{true, false} {
@@ -152,7 +154,8 @@ func (o opaque) Connect(ctx context.Context) (driver.Conn, error) {
 	return struct{ standard }{c.(standard)}, nil
 }
 
-// Behind a pooler, the next transaction would not find it.
+// AT must not leave a prepared statement on the session. Behind a connection pooler, the next transaction would not
+// find it.
 func TestNoPreparedStatementOutlivesThatOfTheProgram(t *testing.T) {
 	e := onPostgres(t, settings{urlSuffix: "&default_query_exec_mode=exec", wrap: func(c driver.Connector) driver.Connector { return opaque{c} }}, stock...)
 	ctx, _ := e.global()

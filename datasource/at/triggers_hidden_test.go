@@ -40,7 +40,7 @@ func TestHiddenTriggersThatWriteTheTime(t *testing.T) {
 	assert.Equal(t, before, e.dump(rows))
 }
 
-// The server counts neither rows that keep their values nor those of cascades.
+// The server's count of changed rows includes neither unchanged rows nor rows that a cascade changes.
 func TestHiddenTriggersBesideUncountedRows(t *testing.T) {
 	e := withHiddenTriggers(t,
 		"CREATE TABLE line (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES acct (id) ON DELETE CASCADE)", "INSERT INTO line VALUES (2)",
@@ -71,7 +71,7 @@ func TestHiddenCascadesOnMariaDB(t *testing.T) {
 	}
 }
 
-// The trial runs on the application's session, and the rollback on another.
+// AT's trial undo runs on the application's session, while the rollback runs on a session with another time zone.
 func TestTriggersInAnotherTimeZone(t *testing.T) {
 	zone := settings{dsn: func(c *mysql.Config) { c.Params = map[string]string{"time_zone": "'+08:00'"} }}
 	onMySQL(t, zone, append(triggered, "ALTER TABLE acct ADD due TIMESTAMP NULL DEFAULT '2020-01-01'"), func(t *testing.T, e *env) {

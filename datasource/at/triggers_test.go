@@ -33,8 +33,8 @@ const (
 	closeAcct  = "DELETE FROM acct WHERE id = 2"
 )
 
-// trigger creates the trigger "trig" on acct, and returns how to drop it. It assigns a value to v ("set"), fails under a
-// condition ("guard"), or counts in tally.
+// trigger creates the trigger "trig" on acct, and returns a function that drops it. The trigger assigns expression to v
+// if action is "set", and fails when expression is true if action is "guard". Otherwise it increments tally.
 func (e *env) trigger(event, does, expression string) (drop func()) {
 	body := cmp.Or(map[schema.Dialect]map[string]string{
 		schema.MySQL:      {"set": "SET NEW.v = X", "guard": "IF X THEN SIGNAL SQLSTATE '45000'; END IF"},
@@ -57,7 +57,8 @@ func (e *env) trigger(event, does, expression string) (drop func()) {
 
 var triggerCases = []struct {
 	name, event, does, expression, statement string
-	// refused holds for all users. A user who cannot see triggers is not told of those that are unnoticed.
+	// refused is true if AT must refuse the statement. unnoticed is true if AT cannot detect the trigger for a user who
+	// cannot see triggers.
 	refused, unnoticed bool
 }{
 	{name: "derived column", event: "UPDATE", does: "set", expression: "NEW.n * 2", statement: creditAcct},
@@ -160,7 +161,7 @@ func TestHiddenTriggers(t *testing.T) {
 			assert.Contains(t, log.String(), "cannot see triggers")
 			checkTriggers(t, e, service, true)
 
-			e.trigger("UPDATE", "guard", "(SELECT n FROM tally) > 0") // it only reads the other table
+			e.trigger("UPDATE", "guard", "(SELECT n FROM tally) > 0") // This trigger only reads the other table.
 			e.run("ALTER TABLE acct ADD seen DATETIME(6), ADD paid DATE")
 			e.run("CREATE TRIGGER stamp BEFORE UPDATE ON acct FOR EACH ROW SET NEW.seen = NOW(6)")
 			ctx, x := service.global()
@@ -180,7 +181,7 @@ func TestHiddenTriggers(t *testing.T) {
 	}
 }
 
-// SQLite's RETURNING shows a row as it was before its triggers ran, and without a key nothing else finds the row.
+// SQLite's RETURNING shows a row as it was before its triggers ran. Without a key, AT has no other way to find the row.
 func TestATriggerOnATableWithoutAKey(t *testing.T) {
 	e := onSQLite(t, settings{}, "CREATE TABLE paid (n INT, twice INT)",
 		"CREATE TRIGGER doubles AFTER INSERT ON paid BEGIN UPDATE paid SET twice = NEW.n * 2 WHERE rowid = NEW.rowid; END")

@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// What AT costs on PostgreSQL: BEGIN and the before image go with the statement, and COMMIT with the undo
-// record.
+// This test counts AT's round trips on PostgreSQL. BEGIN and the query for the before image are sent with the
+// statement, and COMMIT is sent with the undo record.
 func TestRoundTripsToPostgres(t *testing.T) {
 	connector, w := countedPostgres(t)
 	e := open(t, schema.PostgreSQL, connector, connector, settings{asWritten: true}, []string{
@@ -38,7 +38,8 @@ func TestRoundTripsToPostgres(t *testing.T) {
 			_, err := db.ExecContext(ctx, "INSERT INTO cost (name, n) VALUES ($1, $2)", "new", 1)
 			return err
 		}},
-		// The row is found and locked first. Otherwise the statement would run again whenever another transaction has just counted.
+		// AT finds and locks the row first. Otherwise the statement would have to run again whenever another
+		// transaction has just incremented the row.
 		{name: "upsert", bare: 1, protected: 3, do: func(ctx context.Context, db *sql.DB) error {
 			_, err := db.ExecContext(ctx, "INSERT INTO visits (page, n) VALUES ('home', 1) ON CONFLICT (page) DO UPDATE SET n = visits.n + 1")
 			return err
@@ -59,7 +60,7 @@ func TestRoundTripsToPostgres(t *testing.T) {
 	} {
 		require.NoError(t, work.do(t.Context(), e.plain))
 		require.NoError(t, e.protected(work)) // reads the schema
-		require.NoError(t, e.protected(work)) // prepares what remains
+		require.NoError(t, e.protected(work)) // prepares the remaining statements
 		trips := w.least(work.bare, func() {}, func() { require.NoError(t, work.do(t.Context(), e.plain)) })
 		require.Equal(t, work.bare, trips, "%s on the driver", work.name)
 		trips = w.least(work.protected, func() {}, func() { require.NoError(t, e.protected(work)) })

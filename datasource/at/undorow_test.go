@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// noise is text that every compressor makes somewhat shorter, none much.
+// noise returns n bytes of text that every compressor shortens, but only a little.
 func noise(n int) string {
 	r := rand.New(rand.NewPCG(1, 2))
 	b := make([]byte, n)
@@ -32,9 +32,9 @@ var documents = []string{"CREATE TABLE doc (id INTEGER PRIMARY KEY, body LONGTEX
 
 const allDocuments = "SELECT id, body FROM doc ORDER BY id"
 
-// fill makes n documents of the given length.
+// fill inserts n documents of the given length, and returns the table's contents.
 func (e *env) fill(n, length int) (before string) {
-	const piece = 50_000 // longer ones repeat it, farther apart than DEFLATE looks back
+	const piece = 50_000 // Longer documents repeat this piece, at a distance beyond DEFLATE's window.
 	text := noise(min(length, piece))
 	for i := range n {
 		e.run("INSERT INTO doc VALUES (?, ?)", i, strings.Repeat(text, max(1, length/piece)))
@@ -42,8 +42,8 @@ func (e *env) fill(n, length int) (before string) {
 	return e.dump(allDocuments)
 }
 
-// smallPackets has the servers take packets of a megabyte, the least that Java
-// was made for, in the connections that are opened from now on.
+// smallPackets sets the server's max_allowed_packet to 1 MiB, the smallest value that Java's client is designed for. It
+// applies to connections that are opened from now on.
 func (e *env) smallPackets() {
 	e.t.Helper()
 	packet := strings.TrimSpace(e.dump("SELECT @@GLOBAL.max_allowed_packet"))
@@ -88,7 +88,7 @@ func TestLongRecordsArePacked(t *testing.T) {
 	})
 }
 
-// A record may be longer than what a connection to the coordinator would expand.
+// An undo record may exceed the limit on decompressed messages of a connection to the coordinator.
 func TestLongestRecordsAreExpanded(t *testing.T) {
 	e := onSQLite(t, settings{config: func(cfg *at.Config) { cfg.UndoCompressor = "zstd" }}, documents...)
 	before := e.fill(1, 9<<20)
@@ -113,12 +113,12 @@ func TestSettingsOfRecordsThatAreRefused(t *testing.T) {
 	}
 }
 
-// What one packet cannot carry lies in several rows; all of them go with the
-// branch, whichever way it ends.
+// An undo record that does not fit into one packet is split into several rows. Both a commit and a rollback delete all
+// of these rows.
 func TestLongRecordsAreSplit(t *testing.T) {
 	for _, c := range []struct {
 		compressor  string
-		interpolate bool // which makes the text longer than the record
+		interpolate bool // Interpolation makes the statement longer than the record.
 	}{{"none", true}, {"zip", false}} {
 		t.Run(c.compressor, func(t *testing.T) {
 			onMySQL(t, settings{ownServers: true, dsn: func(dsn *mysql.Config) { dsn.InterpolateParams = c.interpolate }}, documents, func(t *testing.T, e *env) {
@@ -152,12 +152,12 @@ func TestLongRecordsAreSplit(t *testing.T) {
 	}
 }
 
-// A record that needs more rows than its context can name is refused at COMMIT.
+// A split record lists the IDs of its rows in the column context. If they do not fit there, COMMIT fails.
 func TestRecordsThatAreTooLongToSplit(t *testing.T) {
 	onMySQL(t, settings{ownServers: true}, documents, func(t *testing.T, e *env) {
 		e.smallPackets()
 		small := e.again(settings{config: func(cfg *at.Config) { cfg.UndoCompressor = "none" }})
-		before := small.fill(52, 250_000) // 30 rows, whose ids are random: even the shortest are too long for the column context
+		before := small.fill(52, 250_000) // This takes 30 rows with random IDs. Even the shortest IDs would overflow the column context.
 		ctx, _ := small.global()
 		_, err := small.db.ExecContext(ctx, "UPDATE doc SET body = 'short'")
 		require.ErrorIs(t, err, undo.ErrUnwritable)
@@ -186,8 +186,8 @@ func TestPartsThatAreMissing(t *testing.T) {
 	})
 }
 
-// A record that only Java reads tells its operator what to set, and is asked
-// for again: a Java process may come back.
+// If only Java can read an undo record, the error names the setting that the operator must change. The failure is
+// retryable, because a Java process may come back.
 func TestRecordsOfOtherSerializersAreRefused(t *testing.T) {
 	e := onSQLite(t, settings{}, stock...)
 	for _, serializer := range []string{"protostuff", "kryo", "fst", "fastjson", "fastjson2", "fury", "fory"} {

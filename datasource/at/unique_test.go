@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// A unique value that one global transaction gave up or took is not another's before the
-// first has ended: its rollback needs the value.
+// A unique value that a global transaction has released or taken stays locked until that transaction ends, because its
+// rollback needs the value.
 func TestUniqueValuesAreLocked(t *testing.T) {
 	impatient := settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 1, 1 }}
 	onEachDatabase(t, impatient, nil, func(t *testing.T, e *env) {
@@ -56,7 +56,7 @@ func TestUniqueValuesAreLocked(t *testing.T) {
 	})
 }
 
-// Rows enter and leave a partial index, as those do that programs mark as deleted.
+// Rows can enter and leave a partial index, for example through soft deletes.
 func TestPartialUniqueIndexes(t *testing.T) {
 	check := func(t *testing.T, e *env) {
 		e.run("CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, email VARCHAR(40), deleted INTEGER, v INTEGER)")
@@ -75,8 +75,7 @@ func TestPartialUniqueIndexes(t *testing.T) {
 	t.Run("SQLite", func(t *testing.T) { check(t, onSQLite(t, impatient)) })
 }
 
-// A unique index may have columns that the database computes, as in tables that mark rows as
-// deleted.
+// A unique index may include generated columns, as in tables with soft deletes.
 func TestUniqueValuesThatTheDatabaseComputesAreLocked(t *testing.T) {
 	impatient := settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 1, 1 }}
 	onEachDatabase(t, impatient, nil, func(t *testing.T, e *env) {
@@ -102,8 +101,7 @@ func TestUniqueValuesThatTheDatabaseComputesAreLocked(t *testing.T) {
 	})
 }
 
-// An index of MySQL may have the beginnings of texts only, and one of PostgreSQL may take NULLs
-// for equal.
+// A MySQL index may cover only a prefix of each text, and a PostgreSQL index may treat NULLs as equal.
 func TestUniqueValuesOfSpecialIndexesAreLocked(t *testing.T) {
 	impatient := settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 1, 1 }}
 	check := func(t *testing.T, e *env, first, second string) {
@@ -122,7 +120,7 @@ func TestUniqueValuesOfSpecialIndexesAreLocked(t *testing.T) {
 	t.Run("PostgreSQL", func(t *testing.T) {
 		e := onPostgres(t, impatient, "CREATE TABLE page (id INT PRIMARY KEY, shop INT, url TEXT)")
 		if versionOf(t, e) < 15 {
-			return // it does not know such indexes
+			return // Older versions have no NULLS NOT DISTINCT.
 		}
 		e.run("CREATE UNIQUE INDEX one ON page (shop, url) NULLS NOT DISTINCT")
 		e.run("INSERT INTO page VALUES (1, 1, NULL)")
@@ -134,7 +132,7 @@ func TestUniqueValuesOfSpecialIndexesAreLocked(t *testing.T) {
 	})
 }
 
-// An index may hold the lower case of a column.
+// A unique index may be on the lower-case form of a column.
 func TestUniqueLowerCase(t *testing.T) {
 	check := func(t *testing.T, e *env) {
 		e.run("CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, email VARCHAR(40))")

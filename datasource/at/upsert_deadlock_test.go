@@ -21,8 +21,8 @@ func (e *env) awaitLockWaits(n int) {
 	}, patience, time.Millisecond)
 }
 
-// An INSERT that has met a row in a unique index keeps MySQL's lock on the end of the primary key. Two that ran again
-// as they are would wait for each other there.
+// An INSERT that has conflicted in a unique index keeps MySQL's lock on the end of the primary key. If AT repeated two
+// of these INSERTs unchanged, they would deadlock there.
 func TestUpsertsOfDifferentKeysThatMeetUnforeseenRows(t *testing.T) {
 	ddl := []string{"CREATE TABLE tag (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(9) UNIQUE, n INT)"}
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
@@ -62,7 +62,7 @@ func TestUpsertsOfDifferentKeysThatMeetUnforeseenRows(t *testing.T) {
 						ended <- tx.Commit()
 					}()
 				}
-				defer third.Rollback() // first, because the other transactions cannot end while they wait for it
+				defer third.Rollback() // This must run first, because the other transactions cannot end while they wait for third.
 				e.awaitLockWaits(2)
 				require.NoError(t, third.Commit())
 				first, second := <-ended, <-ended
@@ -78,7 +78,8 @@ func TestUpsertsOfDifferentKeysThatMeetUnforeseenRows(t *testing.T) {
 	})
 }
 
-// Rolling such an INSERT back to a savepoint leaves gap locks where its new rows were. Two that ran again would deadlock there.
+// Rolling an INSERT IGNORE back to a savepoint leaves gap locks where its new rows were. If AT repeated two of these
+// INSERTs, they would deadlock there.
 func TestSkippingInsertsOfDifferentKeysThatMeetUnforeseenRows(t *testing.T) {
 	ddl := []string{
 		"CREATE TABLE tag (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(9) UNIQUE)", "CREATE TABLE word (name VARCHAR(9) PRIMARY KEY)",
@@ -118,7 +119,7 @@ func TestSkippingInsertsOfDifferentKeysThatMeetUnforeseenRows(t *testing.T) {
 						ended <- tx.Commit()
 					}()
 				}
-				defer third.Rollback() // first, because the other transactions cannot end while they wait for it
+				defer third.Rollback() // This must run first, because the other transactions cannot end while they wait for third.
 				e.awaitLockWaits(2)
 				require.NoError(t, third.Commit())
 				require.NoError(t, errors.Join(<-ended, <-ended), table)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A stored function may choose other rows when it runs again, for the statement behind the image.
+// A stored function may select different rows in the statement than it did in the query for the before image.
 func TestRowsChosenByAStoredFunction(t *testing.T) {
 	ddl := append(stock, "CREATE FUNCTION turn(id INT) RETURNS INT READS SQL DATA BEGIN SET @calls = @calls + 1; RETURN id = IF(@calls <= 3, 1, 3); END")
 	onMySQL(t, settings{dsn: func(c *mysql.Config) { c.ClientFoundRows = true }}, ddl, func(t *testing.T, e *env) {
@@ -29,7 +29,7 @@ func TestRowsChosenByAStoredFunction(t *testing.T) {
 	})
 }
 
-// A statement that runs for the imaged rows tells the number that it gave out, as any other.
+// An UPDATE that AT restricts to the rows of its before image still returns the value that it passed to LAST_INSERT_ID.
 func TestNumbersGivenOutByAnUpdate(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		for _, condition := range []string{"id = 1", "id = 1 AND SQRT(n) > 1", "id = 1 AND NOW() > '2001-01-01'"} {

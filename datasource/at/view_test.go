@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// A view that shows rows of one table with their keys is as good as the table.
+// AT supports changes through a view that shows the rows of a single table, including their keys.
 func TestChangesThroughViews(t *testing.T) {
 	const all = "MySQL MariaDB PostgreSQL"
 	checkEveryday(t, []everyday{
@@ -57,7 +57,7 @@ func TestUnclearViewsAreRefused(t *testing.T) {
 	})
 }
 
-// What hinders a change of the table hinders one through its view.
+// If AT refuses a change of a table, it also refuses that change through a view.
 func TestAViewHidesNothing(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE item (id INT PRIMARY KEY, n INT)", "CREATE VIEW items AS SELECT * FROM item", "INSERT INTO item VALUES (1, 1)",
 		"CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
@@ -77,7 +77,7 @@ func TestLockingTablesWithoutKeys(t *testing.T) {
 	}, func(t *testing.T, e *env) {
 		for _, from := range []string{"bare", "shown", "bare JOIN keyed ON id = n", "bare JOIN bare AS b ON b.n = bare.n"} {
 			if from == "shown" && e.dialect == schema.SQLite {
-				continue // where no view can be changed
+				continue // SQLite's views are not updatable.
 			}
 			ctx, _ := e.global()
 			rows, err := e.db.QueryContext(ctx, "SELECT 1 FROM "+from+" FOR UPDATE")
@@ -88,7 +88,8 @@ func TestLockingTablesWithoutKeys(t *testing.T) {
 	})
 }
 
-// The statement's subquery sees what another transaction has committed since the query for the images, and so chooses another row.
+// The statement's subquery sees a change that was committed after the query for the before image, and so selects a
+// different row.
 func TestAnUpdateThroughAViewThatFindsAnotherRow(t *testing.T) {
 	const take = "UPDATE jobs SET state = 'mine' WHERE id = (SELECT min(id) FROM job WHERE state = 'new')"
 	e := openPostgres(t, settings{}, []string{"CREATE TABLE job (id INT PRIMARY KEY, state TEXT)", "INSERT INTO job VALUES (1, 'new'), (2, 'new')",
@@ -107,7 +108,7 @@ func TestAnUpdateThroughAViewThatFindsAnotherRow(t *testing.T) {
 		return e.dump("SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'") == "1\n"
 	}, time.Minute, 10*time.Millisecond)
 	require.NoError(t, other.Commit())
-	if err := <-taken; err != nil { // else it was run again
+	if err := <-taken; err != nil { // No error means that AT has run the statement again.
 		require.ErrorIs(t, err, at.ErrRowsMoved)
 	}
 	e.tc.rollback(x)

@@ -82,7 +82,7 @@ func TestCTEsThatCascadeOrUpsertPartitions(t *testing.T) {
 
 	ctx, x := e.global()
 	for _, rest := range []string{
-		" UPDATE run SET job = (SELECT id FROM gone) WHERE id = 4", // the cascade reaches a line that nobody foresaw
+		" UPDATE run SET job = (SELECT id FROM gone) WHERE id = 4", // The cascade reaches a row of line that AT could not foresee.
 		", made AS (INSERT INTO job SELECT 9, name FROM gone) UPDATE run SET job = 9",
 	} {
 		_, err := e.db.ExecContext(ctx, dropJob+rest)
@@ -90,7 +90,7 @@ func TestCTEsThatCascadeOrUpsertPartitions(t *testing.T) {
 		require.Equal(t, before, e.dump(jobRows))
 	}
 
-	// Workers of a queue pass each other.
+	// The workers of a job queue do not block each other.
 	first, a := beginJobs(ctx, t, e.db, takeJob)
 	other, y := e.global()
 	second, b := beginJobs(other, t, e.db, takeJob)
@@ -102,7 +102,7 @@ func TestCTEsThatCascadeOrUpsertPartitions(t *testing.T) {
 	require.Equal(t, before, e.dump(jobRows))
 }
 
-// What another transaction commits while the statement waits for it is there after the rollback.
+// If another transaction commits while the statement waits for it, its changes must survive the rollback.
 func TestCTEsThatCascadeWaitForOthers(t *testing.T) {
 	e := onPostgres(t, settings{asWritten: true}, jobTables)
 	for _, c := range [][2]string{

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// PostgreSQL itself tells the rows of statements that no query finds beforehand.
+// For these statements, no query can find the affected rows beforehand, so AT has PostgreSQL return them.
 func TestStatementsWhoseRowsNoQueryFinds(t *testing.T) {
 	checkEveryday(t, []everyday{
 		{"INSERT INTO product (code, n) SELECT code, n FROM price ON CONFLICT (code) DO UPDATE SET n = excluded.n", nil, "PostgreSQL"},
@@ -33,8 +33,8 @@ func TestStatementsWhoseRowsNoQueryFinds(t *testing.T) {
 	})
 }
 
-// A row that another transaction changes while such a statement waits for it is restored to what
-// that one wrote.
+// If another transaction changes a row while a wrapped statement waits for it, a rollback restores the value that the
+// other transaction wrote.
 func TestWrappedStatementsWaitForOthers(t *testing.T) {
 	for name, statement := range map[string]string{
 		"update": "UPDATE counter SET n = n + 1 WHERE id > random()",
@@ -65,7 +65,7 @@ func TestWrappedStatementsWaitForOthers(t *testing.T) {
 	}
 }
 
-// MERGE tells its rows since PostgreSQL 17, and is refused on older versions.
+// MERGE can return its rows from PostgreSQL 17 on. AT refuses it on older versions.
 func TestMerge(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE stock (id SERIAL PRIMARY KEY, code TEXT UNIQUE, n INT)", "CREATE TABLE news (code TEXT, n INT)",
 		"INSERT INTO stock (code, n) VALUES ('a', 1), ('b', 2), ('c', 3)", "INSERT INTO news VALUES ('a', 5), ('b', NULL), ('x', 9)")

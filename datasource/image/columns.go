@@ -84,8 +84,8 @@ func Untimed(t *schema.Table, img Image) Image {
 
 func notKey(f Field) bool { return !f.Key }
 
-// withoutColumns returns img without the fields for which both column and field report true. For most tables no column
-// matches, and then no names need to be compared.
+// withoutColumns returns img without the fields for which both matchColumn and matchField report true. For most tables
+// no column matches, and then no names need to be compared.
 func (img Image) withoutColumns(t *schema.Table, column func(*schema.Column) bool, field func(Field) bool) Image {
 	var names []string
 	for i := range t.Columns {

@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// hotPaths are what every UPDATE by key calls, here for a table of twelve columns.
+// hotPaths returns the calls that every UPDATE by key makes, for a table of twelve columns.
 func hotPaths() map[string]func() {
 	t := &schema.Table{Name: "stock", PrimaryKey: []string{"column_0"}}
 	var values []any

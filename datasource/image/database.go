@@ -19,6 +19,7 @@ type database interface {
 	// projection returns the SQL expression that reads a column exactly, in pieces. The caller puts the column's name
 	// between the pieces: {"CAST(", " AS CHAR)"} becomes CAST(name AS CHAR).
 	projection(c schema.Column) []string
+	// selectArgument implements SelectArgument.
 	selectArgument(c schema.Column) string
 	// arg and placeholder return the argument and the SQL for writing an image value into the column. keyArg and
 	// keyPlaceholder do the same for comparing the column with an image value.
@@ -26,6 +27,7 @@ type database interface {
 	placeholder(c schema.Column, n int) string
 	keyArg(c schema.Column, v any) any
 	keyPlaceholder(c schema.Column, n int) string
+	// asStored implements AsStored.
 	asStored(c schema.Column, v any, n int) (placeholder string, arg any)
 	// whereExactly returns a condition that the column holds exactly v, and the condition's arguments. v must not be
 	// NULL.

@@ -61,6 +61,8 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 		}
 		return nil, nil
 	}
+
+	// The rows are in a different order, or some are missing, so match them by key.
 	byKey := make(map[string]Row, len(found.Rows))
 	for _, row := range found.Rows {
 		key, err := row.Key(t)
@@ -84,6 +86,8 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 			return d, nil
 		}
 	}
+
+	// Any row that is still in byKey was not expected.
 	for _, row := range found.Rows {
 		key, err := row.Key(t)
 		if err != nil {
@@ -142,6 +146,7 @@ func differingField(t *schema.Table, want, got Row, equal equality) int {
 	return -1
 }
 
+// diffRow describes the first field of want that differs in got, or returns nil if there is none.
 func diffRow(t *schema.Table, want, got Row, equal equality) *Difference {
 	i := differingField(t, want, got, equal)
 	if i < 0 {
@@ -173,6 +178,7 @@ func paired(t *schema.Table, a, b Image) bool {
 	})
 }
 
+// formatKey formats a key for a message, such as `id=5 kind="a"`.
 func keyName(key []Field) string {
 	text := ""
 	for i, f := range key {
@@ -184,7 +190,7 @@ func keyName(key []Field) string {
 	return text
 }
 
-// showLimit is the longest text that show returns for a value, in bytes, not counting the ellipsis.
+// maxValueLength is the longest text that formatValue returns for a value, in bytes, not counting the ellipsis.
 const showLimit = 64
 
 // show formats a value for a message, and truncates it if it is long.

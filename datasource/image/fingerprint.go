@@ -14,7 +14,7 @@ import (
 
 // Fingerprint returns a hash of an image value.
 func Fingerprint(value any) uint64 {
-	const null = 2
+	const null = 2 // The fingerprints of all other values are odd.
 	switch v := value.(type) {
 	case nil:
 		return null

@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// During a rolling upgrade, one release reads a row and another saves it.
+// Fingerprints must be stable across releases. During a rolling upgrade, one release may read a row and another may
+// write it.
 func TestFingerprintsNeverChange(t *testing.T) {
 	key := []Field{{Name: "a", Value: int32(1)}, {Name: "b", Value: "x"}}
 	table := &schema.Table{Name: "t", Columns: []schema.Column{{Name: "a"}, {Name: "b"}}}

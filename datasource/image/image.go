@@ -77,8 +77,8 @@ func (r Row) appendKey(key []Field, t *schema.Table) ([]Field, error) {
 	return key, nil
 }
 
-// identity encodes a key as a string, for use as a map key. Within one table, two keys have the same identity exactly
-// if they are equal, whatever characters their values contain.
+// mapKey encodes a key as a string, for use as a map key. Within one table, two keys have the same encoding exactly if
+// they are equal, whatever characters their values contain.
 func identity(key []Field) string {
 	id := make([]byte, 0, 128)
 	for _, f := range key {

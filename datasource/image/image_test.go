@@ -95,7 +95,7 @@ func keyed(name string, values ...any) (*schema.Table, Image) {
 	return t, img
 }
 
-// The texts are those of Java's String.valueOf for the class in the comment.
+// The expected texts are the results of Java's String.valueOf for the class in the comment.
 func TestLockKeyTextIsJavas(t *testing.T) {
 	for want, v := range map[string]any{
 		"42":                         int64(42),                              // Long
@@ -120,7 +120,7 @@ func TestLockKeyTextIsJavas(t *testing.T) {
 		"1.0E7":                      float64(1e7),                           // Double
 		"1.5E-4":                     float64(0.00015),                       // Double
 		"0.1":                        float32(0.1),                           // Float
-		"0x00ff":                     []byte{0, 0xff},                        // ours: Java has none
+		"0x00ff":                     []byte{0, 0xff},                        // Qiao's own format, because Java has none
 	} {
 		table, img := keyed("t", v)
 		var l Locks
@@ -141,7 +141,7 @@ func TestLocksOfABranch(t *testing.T) {
 	assert.False(t, l.Empty())
 }
 
-// Deleting 'Ab ' must conflict with inserting 'ab' where both are one key.
+// Deleting 'Ab ' must conflict with inserting 'ab' if the collation treats them as the same key.
 func TestCaseInsensitiveKeysAreAlsoLockedFolded(t *testing.T) {
 	table, img := keyed("t", "Ab ", "ab")
 	table.Columns[0].CaseInsensitive = true
@@ -213,8 +213,8 @@ func TestDiffShowsAMomentAsTheDatabaseDoes(t *testing.T) {
 	assert.Equal(t, "table t, row K=1, column v: expected 2026-01-01 02:00:00, found 2026-01-01 03:00:00", d.String())
 }
 
-// Java joins composite keys with "_", so ("1","2_3") and ("1_2","3") read the
-// same there; they must not be taken for one row when images are compared.
+// Java joins composite keys with "_", so ("1","2_3") and ("1_2","3") get the same lock key. Comparing images must still
+// treat them as different rows.
 func TestAmbiguousCompositeKeysStayApart(t *testing.T) {
 	table := &schema.Table{Name: "t", PrimaryKey: []string{"a", "b"}}
 	row := func(a, b, v string) Row {
@@ -239,7 +239,7 @@ func TestWhereKeys(t *testing.T) {
 	assert.Equal(t, []any{int64(1), "2", int64(3), "4"}, args)
 }
 
-// The orders are those of a java.util.HashMap, as OpenJDK 17 prints them.
+// The expected orders are the iteration orders of a java.util.HashMap on OpenJDK 17.
 func TestCompositeKeysAreInJavasOrder(t *testing.T) {
 	many := []string{"column_9", "column_0", "column_8", "column_7", "column_6", "column_5", "column_4", "column_10", "column_3", "column_11", "column_2", "column_12", "column_1", "column_13"}
 	var counted []string

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// A row that Java wrote down as it read it is not dirty, and one that it would
-// read otherwise is. An exact record of ours takes neither.
+// For a record that Java wrote, a row is dirty only if Java's driver would now read a different value. Qiao's own
+// records are compared exactly.
 func TestRowsAsJavaReadsThem(t *testing.T) {
 	for _, c := range []struct {
 		name, declared  string
@@ -49,7 +49,7 @@ func TestRowsAsJavaReadsThem(t *testing.T) {
 	}
 }
 
-// Lock keys are Java's, also where it reads another value than there is.
+// Lock keys match Java's, even where Java's driver reads a different value than the stored one.
 func TestKeysAsJavaLocksThem(t *testing.T) {
 	for want, c := range map[string]struct {
 		declared string

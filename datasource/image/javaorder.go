@@ -16,7 +16,7 @@ func javaOrder(key []Field) []Field {
 	}
 	ordered := make([]Field, len(key)) // slices.Clone would move every key to the heap
 	copy(ordered, key)                 // within a bucket, the map keeps the order of insertion
-	places := uint32(16)
+	places := uint32(16)               // HashMap's initial capacity
 	for len(key) > int(places/4*3) {
 		places *= 2 // the map grows when it is three quarters full
 	}
@@ -26,7 +26,7 @@ func javaOrder(key []Field) []Field {
 	return ordered
 }
 
-// place returns the index of name's bucket in a Java HashMap that has places buckets.
+// hashBucket returns the index of name's bucket in a Java HashMap with the given number of buckets.
 func place(name string, places uint32) uint32 {
 	h := uint32(0)
 	for _, unit := range utf16.Encode([]rune(name)) {

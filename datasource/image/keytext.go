@@ -108,7 +108,7 @@ func javaDecimal(s string) string {
 		digits, sign = "0", ""
 	}
 	scale := len(fraction)
-	adjusted := len(digits) - 1 - scale
+	adjusted := len(digits) - 1 - scale // the exponent in scientific notation
 	if adjusted < -6 {
 		mantissa := digits[:1]
 		if len(digits) > 1 {

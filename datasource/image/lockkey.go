@@ -30,7 +30,7 @@ type Locks struct {
 type tableLocks struct {
 	name string
 	keys []string
-	seen map[string]bool // the keys after the first fewKeys
+	seen map[string]bool // the keys after the first maxLinearKeys
 }
 
 // fewKeys is the number of keys up to which a linear search is cheaper than a map.
@@ -67,6 +67,7 @@ func (l *Locks) appendNames(names []string, t *schema.Table) ([]string, error) {
 	if t.Root != "" {
 		names = append(names, t.Root)
 	}
+	// The loop visits only the original names, not the upper-case names that it appends.
 	for _, name := range names {
 		if l.Capitals {
 			names = append(names, strings.ToUpper(name))
@@ -98,6 +99,7 @@ func (l *Locks) addKey(table, key string) {
 			l.add(table, piece)
 		}
 	}
+	// After a semicolon, a coordinator reads the rest of the key as further groups of the form "table:keys".
 	for group := range strings.SplitSeq(rest, ";") {
 		if name, keys, found := strings.Cut(group, ":"); found {
 			table, group = name, keys
@@ -120,6 +122,7 @@ func longestPiece(text string) (longest string) {
 	return longest
 }
 
+// add adds one lock, unless l already has it. The key must contain no separators.
 func (l *Locks) add(table, key string) {
 	i := slices.IndexFunc(l.tables, func(t tableLocks) bool { return t.name == table })
 	if i < 0 {
@@ -196,6 +199,7 @@ func KeysSize(t *schema.Table, img Image) (bytes int) {
 	return bytes
 }
 
+// decimalLength returns the number of characters in the decimal form of n.
 func digits(n int64) int { return len(strconv.AppendInt(make([]byte, 0, 20), n, 10)) }
 
 // Empty reports whether there is nothing to lock.

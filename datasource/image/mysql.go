@@ -88,7 +88,7 @@ func (mysqlDatabase) keyPlaceholder(c schema.Column, _ int) string {
 		return "?"
 	}
 	precision := c.DatabaseType[len(base):]
-	precision = precision[:strings.IndexByte(precision, ')')+1]
+	precision = precision[:strings.IndexByte(precision, ')')+1] // such as "(10,2)", or "" if the type has none
 	place := "?"
 	if base == "time" { // else MySQL reads a prepared statement's "10:00:00" as the date 2010-00-00
 		place = "CAST(? AS CHAR)"
@@ -188,6 +188,7 @@ func (mysqlDatabase) typed(c schema.Column, v any) (any, error) {
 	return textValue(v)
 }
 
+// mysqlInteger converts an integer to the Go type that corresponds to Java's class for the column.
 func mysqlInteger(c schema.Column, base string, v any) (any, error) {
 	unsigned := strings.Contains(c.DatabaseType, "unsigned")
 	if base == "bigint" && unsigned {
@@ -211,6 +212,7 @@ func mysqlInteger(c schema.Column, base string, v any) (any, error) {
 	return int32(n), nil
 }
 
+// mysqlTemporal converts the projected text of a DATE, TIME, DATETIME or TIMESTAMP to an image value.
 func mysqlTemporal(base string, v any) (any, error) {
 	text, err := asText(v)
 	if err != nil {
@@ -235,6 +237,7 @@ func mysqlTemporal(base string, v any) (any, error) {
 // time in seconds.
 const momentSeparator = "@"
 
+// mysqlMoment builds a Moment from a TIMESTAMP's local time and its Unix time in seconds.
 func mysqlMoment(local, seconds string) (any, error) {
 	whole, fraction, _ := strings.Cut(seconds, ".")
 	n, err := strconv.ParseInt(whole, 10, 64)

@@ -19,6 +19,8 @@ func Narrow(t *schema.Table, before, after Image) (Image, error) {
 	if err != nil {
 		return Image{}, err
 	}
+
+	// Collect the names of the columns to write.
 	written := make([]string, 0, 16) // there are few columns, so a linear search is faster than a map
 	for i := range t.Columns {
 		if c := &t.Columns[i]; c.OnUpdate && len(before.Rows) > 0 {
@@ -34,6 +36,8 @@ func Narrow(t *schema.Table, before, after Image) (Image, error) {
 			}
 		}
 	}
+
+	// Copy only those columns.
 	narrow := Image{Table: before.Table, Rows: make([]Row, len(before.Rows))}
 	for i, row := range before.Rows {
 		narrow.Rows[i] = make(Row, 0, len(written))

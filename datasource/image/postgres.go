@@ -37,7 +37,7 @@ func (i Interval) String() string {
 	return fmt.Sprintf("%+d months %+d days %+d microseconds", i.Months, i.Days, i.Micros)
 }
 
-// in returns the instant as a local time in zone.
+// inZone returns the instant as a local time in zone. A nil zone means UTC.
 func (i Instant) in(zone *time.Location) Timestamp {
 	t, err := time.Parse(instantLayout, string(i))
 	if err != nil || zone == nil {
@@ -48,6 +48,7 @@ func (i Instant) in(zone *time.Location) Timestamp {
 
 const instantLayout = "2006-01-02 15:04:05.999999999"
 
+// postgresDatabase implements database for PostgreSQL.
 type postgresDatabase struct{}
 
 func (postgresDatabase) utf8Literal(imagedText) string { return "" }

@@ -15,8 +15,8 @@ func postgres(base, cast string) schema.Column {
 	return schema.Column{Name: "c", DatabaseType: base, Cast: cast}
 }
 
-// What the server sends for SelectList becomes a typed value, and that becomes
-// a text which the server reads as the same value.
+// The server's result for SelectList converts to an image value, and that value converts back to a text that the server
+// parses as the same value.
 func TestPostgresValues(t *testing.T) {
 	for _, c := range []struct {
 		column schema.Column
@@ -78,7 +78,7 @@ func TestPostgresEquality(t *testing.T) {
 	}
 }
 
-// An undo record tells less of a value's type than the column does.
+// An undo record has less information about a value's type than the column has.
 func TestRetyped(t *testing.T) {
 	for _, c := range []struct {
 		column           schema.Column
@@ -111,7 +111,7 @@ func TestPostgresSelectsAreQualified(t *testing.T) {
 	assert.Equal(t, []any{`{"1","2"}`}, args)
 }
 
-// The text of a TIMESTAMPTZ key is what Java writes in its own zone.
+// A TIMESTAMPTZ key is formatted in the time zone of the Java services, as Java formats it.
 func TestInstantsAreLockedInJavasZone(t *testing.T) {
 	table, img := keyed("t", Instant("2024-05-06 07:08:09.5"))
 	utc := Locks{}

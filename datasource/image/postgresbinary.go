@@ -23,11 +23,10 @@ type rewriter func(format int16, value []byte) (string, error)
 
 // postgresSent maps type names to their sentType. A leading underscore marks an array type.
 var postgresSent = map[string]sentType{
-	"_float4": {"array_send", rewritten[pgtype.Array[pgtype.Float4]](pgtype.Float4ArrayOID)},
-	"_float8": {"array_send", rewritten[pgtype.Array[pgtype.Float8]](pgtype.Float8ArrayOID)},
-	"_date":   {"array_send", rewritten[pgtype.Array[pgtype.Date]](pgtype.DateArrayOID)},
-	"_timestamp": {
-		"array_send", rewritten[pgtype.Array[pgtype.Timestamp]](pgtype.TimestampArrayOID)},
+	"_float4":      {"array_send", rewritten[pgtype.Array[pgtype.Float4]](pgtype.Float4ArrayOID)},
+	"_float8":      {"array_send", rewritten[pgtype.Array[pgtype.Float8]](pgtype.Float8ArrayOID)},
+	"_date":        {"array_send", rewritten[pgtype.Array[pgtype.Date]](pgtype.DateArrayOID)},
+	"_timestamp":   {"array_send", rewritten[pgtype.Array[pgtype.Timestamp]](pgtype.TimestampArrayOID)},
 	"_timestamptz": {"array_send", rewritten[pgtype.Array[pgtype.Timestamptz]](pgtype.TimestamptzArrayOID)},
 	"_interval":    {"array_send", rewritten[pgtype.Array[pgtype.Interval]](pgtype.IntervalArrayOID)},
 	"_bytea":       {"array_send", rewritten[pgtype.Array[[]byte]](pgtype.ByteaArrayOID)},

@@ -43,6 +43,7 @@ func Member(c schema.Column, i int) string {
 // elementSafe escapes backslashes and quotes within a quoted array element.
 var elementSafe = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
+// writeElement writes one element of an array literal. v is a string, or nil for NULL.
 func writeElement(b *strings.Builder, v any) {
 	text, ok := v.(string)
 	if !ok {

@@ -31,6 +31,7 @@ func AppendUnnamed(query []byte, d schema.Dialect, t *schema.Table) []byte {
 	return appendQuoted(query, d, t.Name)
 }
 
+// appendSelectList appends the projection of each column, followed by suffix.
 func appendSelectList(list []byte, d schema.Dialect, qualifier string, columns []schema.Column, suffix string) []byte {
 	if qualifier != "" {
 		qualifier = d.Quote(qualifier) + "."

@@ -26,7 +26,7 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 		}
 		id := identity(key)
 		switch {
-		case seen[id]:
+		case seen[id]: // Skip a duplicate.
 		case known[id]:
 			shared.Rows = append(shared.Rows, row)
 		default:
@@ -52,6 +52,7 @@ func Altered(t *schema.Table, before, after Image) (was, is Image, err error) {
 	return was, is, nil
 }
 
+// unaltered reports whether two values of column c are equal, and also have the same form.
 func unaltered(c schema.Column, a, b any) bool { return equalIn(c, a, b) && !respelled(a, b) }
 
 // respelled reports whether two equal numbers of the same type differ in form, like 1.50 and 1.5, or 0 and -0.

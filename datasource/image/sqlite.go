@@ -7,6 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// sqliteDatabase implements database for SQLite.
 type sqliteDatabase struct{}
 
 func (sqliteDatabase) utf8Literal(imagedText) string { return "" }

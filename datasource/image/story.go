@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// maxStoryColumns limits the columns that Story shows for a changed row. maxGoneColumns is the higher limit for a
-	// deleted row, which an operator has to insert again. maxStory limits the whole output, in bytes; the last line may
-	// exceed it.
+	// maxStoryColumns limits the columns that Story shows for a changed row. maxDeletedRowColumns is the higher limit
+	// for a deleted row, which an operator has to insert again. maxStoryBytes limits the whole output; the last line
+	// may exceed it.
 	maxStoryColumns = 8
 	maxGoneColumns  = 50
 	maxStory        = 6000
@@ -38,6 +38,7 @@ func Story(t *schema.Table, before, after, found Image) ([]string, error) {
 			images[i][id] = row
 		}
 	}
+
 	var lines []string
 	size := 0
 	for _, id := range order {
@@ -56,6 +57,7 @@ func Story(t *schema.Table, before, after, found Image) ([]string, error) {
 	return lines, nil
 }
 
+// sameRow reports whether a row still is as the after image shows it. A nil row means that the row does not exist.
 func sameRow(t *schema.Table, left, is Row) bool {
 	if left == nil || is == nil {
 		return left == nil && is == nil
@@ -63,7 +65,7 @@ func sameRow(t *schema.Table, left, is Row) bool {
 	return diffRow(t, left, is, equalIn) == nil
 }
 
-// tellRow formats the columns that differ between the after image (left) and the current row (is). was is the row in
+// formatRowDiff formats the columns that differ between a row's after image and the current row. before is the row in
 // the before image.
 func tellRow(t *schema.Table, was, left, is Row) string {
 	if left == nil || is == nil {

@@ -46,6 +46,7 @@ func Stored(d schema.Dialect, c schema.Column, value any) (any, error) {
 	return converted(databases[d].stored, c, value)
 }
 
+// convertValue applies convert to a non-NULL value, and adds the column to its error.
 func converted(convert func(schema.Column, any) (any, error), c schema.Column, v any) (any, error) {
 	if v == nil {
 		return nil, nil
@@ -231,6 +232,8 @@ func plainDecimal(s string) string {
 	if digits == "" || strings.Trim(digits, "0123456789") != "" {
 		return s
 	}
+
+	// Move the decimal point by the exponent, and pad with zeros where it leaves the digits.
 	point := len(whole) + exponent
 	if point < 0 {
 		digits = strings.Repeat("0", -point) + digits

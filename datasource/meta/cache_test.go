@@ -20,12 +20,11 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// catalogue answers as SQLite would of tables with the one column id, and
-// counts how often it was asked for each.
+// catalogue is a fake SQLite catalogue in which every table has a single column, id. It counts the reads of each table.
 type catalogue struct {
 	mu    sync.Mutex
 	reads map[string]int
-	// before runs ahead of each read of a table.
+	// before is called before each read of a table.
 	before func(ctx context.Context) error
 }
 
@@ -64,7 +63,7 @@ func (c *catalogue) readsOf(table string) int {
 	return c.reads[table]
 }
 
-// A DELETE has to know foreign keys that are new.
+// RecentIn reads a table again after about ten seconds, so that a DELETE learns of new foreign keys.
 func TestCacheReadsAgainForADelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -81,7 +80,8 @@ func TestCacheReadsAgainForADelete(t *testing.T) {
 	})
 }
 
-// On a server with thousands of tables it may take a second to read a schema.
+// On a server with thousands of tables, reading a schema may take a second. The slower the read, the longer the table
+// stays cached.
 func TestASlowCatalogueIsReadSeldom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -95,7 +95,7 @@ func TestASlowCatalogueIsReadSeldom(t *testing.T) {
 	})
 }
 
-// A program gives each statement half a second, and the catalogue takes a whole one.
+// A read must succeed even if each statement has a deadline of half a second and the catalogue takes a whole second.
 func TestASlowCatalogueAndHastyCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -117,7 +117,8 @@ func TestASlowCatalogueAndHastyCallers(t *testing.T) {
 	})
 }
 
-// A DELETE whose connection breaks while it reads the schema again does not take away what others know.
+// If the connection breaks while RecentIn reads a table again, the cached definition remains available to other
+// callers.
 func TestAFailedReadForgetsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -134,7 +135,8 @@ func TestAFailedReadForgetsNothing(t *testing.T) {
 	})
 }
 
-// A migration waits for a transaction that uses the table, and whoever reads the schema then waits for the migration.
+// A migration waits for a transaction that uses the table, and another caller's read of the schema waits for the
+// migration. The transaction must not wait indefinitely for that read.
 func TestATransactionDoesNotWaitForWhoWaitsForIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -150,7 +152,7 @@ func TestATransactionDoesNotWaitForWhoWaitsForIt(t *testing.T) {
 	})
 }
 
-// Other statements go on with the schema that they know while a DELETE reads it again.
+// Other statements keep using the cached schema while RecentIn reads it again for a DELETE.
 func TestNobodyElseWaitsForADelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -229,8 +231,8 @@ func TestConcurrentMissesReadOnce(t *testing.T) {
 	})
 }
 
-// That there is no such table is an answer, which those who waited share; but
-// it is not kept, so a table created now is found.
+// Concurrent callers share one read even if its result is ErrNoTable. That result is not cached, so a table that is
+// created afterwards is found.
 func TestConcurrentMissesOfNoTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -253,8 +255,7 @@ func TestConcurrentMissesOfNoTable(t *testing.T) {
 	})
 }
 
-// A read that was overtaken by Invalidate must not take the newer entry with
-// it when it fails.
+// A read that fails after Invalidate has removed its entry must not remove the newer entry of the same table.
 func TestFailureOfAnInvalidatedRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cache := meta.New(schema.SQLite)
@@ -278,7 +279,7 @@ func TestFailureOfAnInvalidatedRead(t *testing.T) {
 	})
 }
 
-// A caller whose connection dies must not fail the others that waited for it.
+// If the reading caller's connection fails, the callers that waited for its read must still succeed.
 func TestWaitersOutliveAFailedReader(t *testing.T) {
 	for name, before := range map[string]func(ctx context.Context) error{
 		"error": func(context.Context) error { return errors.New("connection lost") },
@@ -352,7 +353,7 @@ func TestCacheForgetsTheOldestTable(t *testing.T) {
 	})
 }
 
-// An answer that makes no sense is an error of the read, not a broken table.
+// A malformed row from the catalogue makes the read fail, instead of producing an incorrect table definition.
 func TestNonsenseFromTheCatalogue(t *testing.T) {
 	for name, row := range map[string][]any{
 		"too few columns": {"main"},

@@ -55,6 +55,7 @@ func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schem
 	if t.Unshared != "" {
 		return nil
 	}
+
 	rows, err := c.catalogue.definitions(ctx, conn, n, t)
 	if len(rows) == 0 {
 		t.Unshared = "this user may not read the table's constraints"

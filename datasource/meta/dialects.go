@@ -13,9 +13,9 @@ type catalogue struct {
 	table func(context.Context, Queryer, name) (*schema.Table, error)
 	// version is a query for a number that changes with every migration. It is cheap enough to run for every lookup.
 	version string
-	// watch chooses the indicators for a table, on databases without a version. An indicator is a cheap query whose
-	// result changes when the table is migrated. If readAhead is set, watch also queues the queries of table and rights
-	// for prefetching, after the indicators.
+	// watch chooses the indicators for a table, on databases without a versionQuery. An indicator is a cheap query
+	// whose result changes when the table is migrated. If readAhead is set, watch also queues the queries of readTable
+	// and rights for prefetching, after the indicators.
 	watch func(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error)
 	// rights returns the hazards that result from privileges that the user lacks on a table.
 	rights func(context.Context, Queryer, name) ([]schema.Hazard, error)
@@ -23,19 +23,22 @@ type catalogue struct {
 	view func(context.Context, Queryer, name) ([][]any, error)
 	// functions is the query for the stored functions with a given name.
 	functions string
-	// bodies is the query for function bodies that FunctionReads uses, and allBodies is the query that EffectsOf uses.
+	// bodiesQuery is the query for function bodies that FunctionReads uses, and allBodiesQuery is the query that
+	// EffectsOf uses.
 	bodies, allBodies string
 	// isSystem reports whether a table belongs to the database system itself.
 	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
-	// allFunctions is a query that returns, for each stored function, its name, whether it is allowed to write, whether
-	// it must be assumed to write regardless of its text, and its text. callers is a query that returns the Name and
-	// Description of each Caller, and a text that contains its calls.
+	// allFunctionsQuery returns, for each stored function, its name, whether it is allowed to write, whether it must be
+	// assumed to write regardless of its text, and its text. callersQuery returns the Name and Description of each
+	// Caller, and a text that contains its calls.
 	allFunctions, callers string
 	// definitions returns the definitions of a table's constraints for sqlparse.Constraints, in the last column of each
 	// row. It returns no rows if the user may not read them.
 	definitions func(context.Context, Queryer, name, *schema.Table) ([][]any, error)
 }
 
+// catalogues holds the catalogue of each dialect. The entry for MySQL lacks readTable and watch. newCatalogue adds
+// them, because they keep state for one Cache.
 var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
 		rights: mysqlRights, view: mysqlView, functions: mysqlFunction,

@@ -40,6 +40,8 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 			watches[t] = p.watch
 		}
 	}
+
+	// Check the indicators whose results cannot change while the locks are held.
 	o := observation{conn: conn, need: NeedTable, at: time.Now()}
 	for t, w := range watches {
 		for _, s := range w.indicators {
@@ -69,8 +71,8 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 	return nil
 }
 
-// renew pings the session that holds the locks. If the session is alive, the locked indicators cannot have changed, so
-// renew marks them as confirmed at the given time.
+// renewHold pings the session that holds the locks. If the session is alive, the indicators that are fixed under a lock
+// cannot have changed, so renewHold marks them as confirmed at the given time.
 func renew(ctx context.Context, conn Queryer, watches map[*schema.Table]*watch, at time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, holdersTrusted)
 	defer cancel()

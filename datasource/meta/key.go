@@ -36,6 +36,7 @@ func adoptKey(t *schema.Table, candidates []schema.UniqueKey) {
 // keyRank returns the sort key by which adoptKey ranks an index, where lower is better. It returns nil if the index
 // cannot serve as a key. A key must identify every row, and its values must not change unless a statement assigns them.
 func keyRank(t *schema.Table, index schema.UniqueKey) []int {
+	// The elements are: 0 for an auto-increment column and 1 otherwise, the number of columns, and their positions.
 	rank := []int{1, len(index.Columns)}
 	for _, part := range index.Columns {
 		i := position(t, part.Name)

@@ -45,8 +45,8 @@ const (
 	timeToLive = 15 * time.Minute
 	// recently is the maximum age of a table that RecentIn returns.
 	recently = 10 * time.Second
-	// pauses keeps slow reads rare. A table stays cached for at least pauses times as long as reading it took, up to
-	// timeToLive. A server with thousands of tables may have to examine all of them for one read.
+	// readTimeFactor keeps slow reads rare. A table stays cached for at least readTimeFactor times as long as reading
+	// it took, up to timeToLive. A server with thousands of tables may have to examine all of them for one read.
 	pauses = 1000
 	// longestRead is the minimum time that a read of a table gets, even if the caller's deadline is earlier. Otherwise,
 	// with a slow catalogue and short deadlines, no read would ever finish and no statement would succeed. It is also
@@ -152,8 +152,8 @@ func (c *Cache) keyed(ctx context.Context, conn Queryer, age time.Duration, n na
 	return t, err
 }
 
-// youngerThan returns the cached table if it is not older than age. Otherwise it reads the table, or waits for a read
-// that another caller has started.
+// lookupMaxAge returns the cached table if it is not older than maxAge. Otherwise it reads the table, or waits for a
+// read that another caller has started.
 func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration, n name) (*schema.Table, error) {
 	if c.catalogue.version != "" {
 		rows, err := conn.Query(ctx, c.catalogue.version)
@@ -212,7 +212,8 @@ func (c *Cache) Clear() {
 	clear(c.entries)
 }
 
-// entryOf returns the entry for a table. mine is true if the entry is new, and the caller must then call fill.
+// findOrAddEntry returns the entry for a table. isNew is true if the entry has just been added, and the caller must
+// then call fill.
 func (c *Cache) entryOf(n name, age time.Duration) (e *entry, mine bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -271,7 +272,7 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 		former := e.former
 		e.former = nil
 		switch {
-		case e.err == nil || c.entries[n] != e:
+		case e.err == nil || c.entries[n] != e: // The read succeeded, or the entry has already been removed or replaced.
 		case former != nil && !isVerdict(e.err): // The read failed for a transient reason, so keep the previous entry.
 			c.entries[n] = former
 		default:
@@ -280,6 +281,8 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 		c.mu.Unlock()
 		close(e.done)
 	}()
+
+	// Extend a short deadline, so that even a slow catalogue is read eventually.
 	if end, ok := ctx.Deadline(); ok && ctx.Err() == nil && time.Until(end) < longestRead {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), longestRead)
@@ -363,7 +366,8 @@ func (n name) String() string {
 	return n.schema + "." + n.table
 }
 
-// noTable, noPrimaryKey and notATable wrap the corresponding errors with advice on how to fix the problem.
+// noTableError, noPrimaryKeyError and notATableError wrap the corresponding errors with advice on how to fix the
+// problem.
 func noTable() error {
 	return fmt.Errorf("%w: check the name and the current database", ErrNoTable)
 }

@@ -130,6 +130,7 @@ func mysqlKey(ctx context.Context, conn Queryer, n name) ([]string, error) {
 const mysqlColumnQuery = `SELECT column_name, data_type, column_type, is_nullable, extra, collation_name, privileges, column_default, VERSION()
 	FROM information_schema.columns` + inTable + ` ORDER BY ordinal_position`
 
+// readMySQLColumns returns the columns of a table, and the entries for [schema.Table.Defaults].
 func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column, map[string]string, error) {
 	rows, err := conn.Query(ctx, mysqlColumnQuery, tableArgs(n)...)
 	if err != nil {

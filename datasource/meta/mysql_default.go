@@ -7,8 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// mysqlDefault returns a column's default value if it is a constant, and nil otherwise. It cannot simply call constant,
-// because MySQL, unlike MariaDB, shows a string default without quotes.
+// mysqlDefault returns a column's default value if it is a constant, and nil otherwise. raw is the catalogue's
+// column_default, and text is the same value as a string. mysqlDefault cannot simply call parseConstantDefault, because
+// MySQL, unlike MariaDB, shows a string default without quotes.
 func mysqlDefault(shown any, text, dataType, extra string, mariaDB bool) any {
 	switch {
 	case text == "b'0'", text == "b'1'": // programs often use a bit as a soft-delete flag
@@ -36,6 +37,7 @@ func mysqlDefaultSQL(c schema.Column, shown, extra string, mariaDB bool) (sql st
 	case shown == "":
 		return "''", true
 	case mariaDB, c.JDBCType == schema.JDBCBit, strings.Contains(extra, oceanBaseExpression):
+		// The catalogue shows these defaults as SQL that needs no unescaping.
 	case strings.Contains(extra, "default_generated"):
 		shown = strings.ReplaceAll(shown, `\'`, "'")
 	case c.JDBCType != schema.JDBCTimestamp:

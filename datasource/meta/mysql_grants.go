@@ -22,6 +22,8 @@ type grants struct {
 	tables map[string][]string
 }
 
+// grantQueries returns the two queries of readGrants. The first returns the server's version and the database's name,
+// and the second lists the grants.
 func grantQueries(database string) []request {
 	return []request{{"SELECT VERSION(), COALESCE(NULLIF(?, ''), DATABASE())" + noLimit, []any{database}}, {sql: "SHOW GRANTS"}}
 }

@@ -36,6 +36,7 @@ const ManyTables = 300
 func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	w := &watch{name: n, lock: "SELECT 1 FROM " + table + " LIMIT 0 FOR UPDATE", imageLocks: true, bySession: true}
+	// A listing is a query of information_schema for a part of the table's definition.
 	listings := []string{mysqlListing(n, "triggers", "event_object_schema", "event_object_table",
 		"trigger_name, event_manipulation, action_timing, action_order, UNIX_TIMESTAMP(created), action_statement")}
 	// From MySQL 8.0 on, information_schema is stored in InnoDB. A version comment detects that reliably: MariaDB skips
@@ -92,6 +93,7 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 		}
 		w.indicators = append(w.indicators, s)
 	}
+
 	many, err := m.hasManyTables(ctx, conn, mysqlStatements(counts))
 	if err != nil {
 		return nil, err
@@ -131,7 +133,7 @@ func (w *watch) startCounters(ctx context.Context, conn Queryer, counts [][]any)
 const showTables = "SHOW TABLES"
 
 // hasManyTables reports whether the database has more than ManyTables tables. A positive result is cached until
-// statements, the digest of the DDL counters, changes.
+// ddlDigest, the digest of the DDL counters, changes.
 func (m *mysqlReader) hasManyTables(ctx context.Context, conn Queryer, statements string) (bool, error) {
 	if at := m.manyAt.Load(); at != nil && *at == statements {
 		return true, nil

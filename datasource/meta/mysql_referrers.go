@@ -36,7 +36,8 @@ type referrers struct {
 	// mariaDB and large record what earlier reads have found out about the server. Scans are shared only if both are
 	// set.
 	mariaDB, large atomic.Bool
-	scans          atomic.Int64
+	// scans counts the unshared scans on MariaDB while large is not set. See recountTables.
+	scans atomic.Int64
 
 	// turn is a semaphore that is held while a shared scan runs.
 	turn   chan struct{}
@@ -81,6 +82,8 @@ func (r *referrers) reads(n name) []request {
 	return mysqlReferenceReads(n, r.databases)
 }
 
+// scanStateReads returns the queries that decide whether a shared scan can be used for a table. In order, they read the
+// table's folded name, the status counters and the user's grants.
 func scanStateReads(n name) []request {
 	folded := request{"SELECT " + mysqlFolded("COALESCE(NULLIF(?, ''), DATABASE())", "?") + noLimit, tableArgs(n)}
 	return append([]request{folded, {sql: mysqlCounters}}, grantQueries(n.schema)...)
@@ -127,6 +130,7 @@ func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t 
 	if state.statements == "" || state.grants == "" {
 		return nil, false, nil
 	}
+
 	scan, err := r.scan(ctx, conn, state)
 	if scan == nil || scan.children == nil {
 		return nil, false, err
@@ -135,6 +139,7 @@ func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t 
 	if len(children) > maxReferrers {
 		return nil, false, nil
 	}
+
 	keys, complete, err = keysOf(ctx, conn, n, children)
 	if !complete {
 		return nil, false, err
@@ -171,6 +176,7 @@ func (r *referrers) scan(ctx context.Context, conn Queryer, state scanState) (*s
 	if s := r.shared.Load(); usable(s) {
 		return s, nil
 	}
+
 	s := &sharedScan{scanState: state, began: time.Now()}
 	rows, whole, err := mysqlScan(ctx, conn, "SELECT DISTINCT "+mysqlFolded("referenced_table_schema", "referenced_table_name")+
 		", HEX(table_schema), HEX(table_name) FROM information_schema.key_column_usage WHERE referenced_table_name IS NOT NULL AND "+r.databases)
@@ -193,8 +199,8 @@ func (r *referrers) scan(ctx context.Context, conn Queryer, state scanState) (*s
 	return s, nil
 }
 
-// keysOf reads the foreign keys from the given child tables to n. all is true if every child table still has at least
-// one such key.
+// readChildKeys reads the foreign keys from the given child tables to n. allFound is true if every child table still
+// has at least one foreign key to n.
 func keysOf(ctx context.Context, conn *prefetcher, n name, children []tableID) (keys []mysqlForeignKey, all bool, _ error) {
 	reads := make([]request, len(children))
 	for i, child := range children {

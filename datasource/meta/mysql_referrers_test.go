@@ -17,22 +17,22 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// crowded is a database of MariaDB that passes for a large one, and counts the queries that open all tables.
+// crowded is a MariaDB database that pretends to have many tables. It counts the queries that open all tables.
 type crowded struct {
 	*watched
 	scans, listings atomic.Int64
-	// elsewhere puts the many tables in other databases.
+	// elsewhere makes the many tables appear to be in other databases.
 	elsewhere bool
-	// counters, unless nil, stands in for the server's counters of DDL, which other tests move.
+	// counters, unless nil, replaces the server's DDL counters, which concurrent tests also change.
 	counters atomic.Pointer[[][]any]
-	// skipping makes the server warn that a scan has left a table out.
+	// skipping makes the server appear to warn that a scan has skipped a table.
 	skipping atomic.Bool
 }
 
 func newCrowded(t *testing.T, ddl ...string) *crowded {
 	c := &crowded{watched: newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t))}
 	c.run(ddl...)
-	c.as("ALL ON *") // the databases of other tests stay out of sight
+	c.as("ALL ON *") // this user cannot see the databases of other tests
 	c.cache = meta.New(schema.MySQL)
 	c.countDDL()
 	return c
@@ -45,7 +45,7 @@ func (c *crowded) countDDL() {
 	c.counters.Store(&rows)
 }
 
-// session returns a connection that takes batches.
+// session returns a connection that supports batches.
 func (c *crowded) session() (conn meta.Queryer, end func()) {
 	tx := c.begin()
 	return batching{queryFunc(func(ctx context.Context, query string, args ...any) ([][]any, error) {
@@ -66,7 +66,7 @@ func (c *crowded) session() (conn meta.Queryer, end func()) {
 	})}, func() { assert.NoError(c, tx.Rollback()) }
 }
 
-// use returns a table as a DELETE finds it.
+// use returns a table's current definition, checked as for a DELETE.
 func (c *crowded) use(table string) *schema.Table {
 	conn, end := c.session()
 	defer end()
@@ -75,7 +75,7 @@ func (c *crowded) use(table string) *schema.Table {
 	return t
 }
 
-// share makes the cache take its shared scan.
+// share makes the cache run its shared scan.
 func (c *crowded) share() {
 	for range 2 {
 		c.cache.Invalidate("", "tally")
@@ -83,7 +83,7 @@ func (c *crowded) share() {
 	}
 }
 
-// alone returns a table as its own scan finds it.
+// alone reads a table with a new cache, so that no shared scan is used.
 func (c *crowded) alone(table string) *schema.Table {
 	conn, end := c.session()
 	defer end()
@@ -119,7 +119,7 @@ func TestTablesOfALargeDatabaseShareAScan(t *testing.T) {
 		all.Wait()
 		return c.scans.Load()
 	}
-	c.use("tally") // shows that the database is large
+	c.use("tally") // lets the cache find out that the database is large
 	c.listings.Store(0)
 	assert.EqualValues(t, 1, scansOfAll(), "first use")
 	assert.Zero(t, c.listings.Load())
@@ -142,7 +142,8 @@ func TestTablesOfManySmallDatabasesShareAScan(t *testing.T) {
 func TestASharedScanHidesNoLaterForeignKey(t *testing.T) {
 	c := newCrowded(t)
 	tables := 0
-	// check creates p and its child c with the definition, takes the shared scan, migrates, and then uses p for the first time.
+	// check creates a table p and a child table c with the given definition. It then runs the shared scan and the
+	// migration, and uses p for the first time.
 	check := func(definition, migration string, counted bool) {
 		tables++
 		names := strings.NewReplacer("$p", fmt.Sprint("p", tables), "$c", fmt.Sprint("c", tables))
@@ -163,7 +164,8 @@ func TestASharedScanHidesNoLaterForeignKey(t *testing.T) {
 	check("", add+"(id)", true)
 	check("", "CREATE TABLE new_$c (p INT"+key+")", true)
 
-	// The server counts a statement when it begins. These stand for one that began before the scan and ends after it.
+	// The server counts a statement when it begins. These cases simulate a migration that began before the scan and
+	// ends after it.
 	check("", add+"(id) ON DELETE CASCADE", false)
 	check("", add+"(id) ON DELETE SET NULL", false)
 	check("", add+"(code) ON UPDATE CASCADE", false)
@@ -173,7 +175,7 @@ func TestASharedScanHidesNoLaterForeignKey(t *testing.T) {
 	check(key, "RENAME TABLE $c TO new_$c", false)
 	check(key, "DROP TABLE $c", false)
 
-	// A key without an action is then left to the check that has a budget.
+	// A missed key without an action is found only later, by the costly verifier that scans all databases.
 	c.share()
 	c.run("CREATE TABLE line (acct BIGINT UNSIGNED, FOREIGN KEY (acct) REFERENCES acct (id))")
 	c.use("acct")
@@ -182,7 +184,7 @@ func TestASharedScanHidesNoLaterForeignKey(t *testing.T) {
 	c.counters.Store(&opened)
 	assert.Len(t, c.use("acct").References, 1)
 
-	// A scan that has left a table out is not shared.
+	// A scan that has skipped a table is not shared.
 	c.countDDL()
 	c.skipping.Store(true)
 	c.cache.Invalidate("", "tally")
@@ -192,7 +194,7 @@ func TestASharedScanHidesNoLaterForeignKey(t *testing.T) {
 	c.share()
 	assert.EqualValues(t, 1, c.scans.Load())
 
-	// The real counters, with a migration that waits for a reader while the scan runs.
+	// Use the server's real counters, with a migration that waits for a reader while the scan runs.
 	c.counters.Store(nil)
 	c.run("CREATE TABLE slow (id INT PRIMARY KEY)", "CREATE TABLE item (id INT PRIMARY KEY)")
 	reader := c.begin("SELECT * FROM item")

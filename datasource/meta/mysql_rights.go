@@ -9,10 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// mysqlRightsQuery returns the user's name, the columns that the user may not insert, the ON UPDATE columns that the
+// user may not update, and the name of one column for the trial queries.
 const mysqlRightsQuery = `SELECT CURRENT_USER(), COALESCE(GROUP_CONCAT(IF(privileges LIKE '%insert%' OR extra LIKE '% GENERATED%', NULL, column_name)), ''),
 	COALESCE(GROUP_CONCAT(IF(privileges LIKE '%update%' OR extra NOT LIKE '%on update%', NULL, column_name)), ''), MIN(column_name)
 	FROM information_schema.columns` + inTable
 
+// mysqlRightsHazards implements [Rights] for MySQL and MariaDB.
 func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Hazard, err error) {
 	rows, err := conn.Query(ctx, mysqlRightsQuery, tableArgs(n)...)
 	if err != nil {
@@ -32,6 +35,7 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 	if update != "" {
 		hazards = append(hazards, denied(user, "UPDATE ("+update+")", table, afterUpdate, schema.Hazard{Update: true}))
 	}
+
 	if _, err := mayDelete.run(ctx, conn); err != nil {
 		if !isDenial(err) {
 			return nil, err

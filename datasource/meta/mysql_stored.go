@@ -18,6 +18,7 @@ const (
 		WHERE table_schema = DATABASE() ORDER BY 1`
 )
 
+// readMySQLView implements catalogue.view: it returns the defining query of an updatable view.
 func mysqlView(ctx context.Context, conn Queryer, n name) ([][]any, error) {
 	return conn.Query(ctx, `SELECT view_definition FROM information_schema.views`+inTable+` AND is_updatable = 'YES'`, tableArgs(n)...)
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// capturedDDL are the tables that a Java client filled and wrote undo records
-// of; capturedTypes are the numbers it wrote for their columns.
+// capturedDDL creates the tables for which undo records of a Java client were captured. capturedTypes holds the JDBC
+// type numbers that the client wrote for their columns.
 var (
 	capturedDDL = []string{
 		"CREATE TABLE t_user (id BIGINT NOT NULL AUTO_INCREMENT, name VARCHAR(64), age INT, tiny TINYINT, flag TINYINT(1), bits BIT(8), ubig BIGINT UNSIGNED, balance DECIMAL(20,4), score DOUBLE, f FLOAT, birth DATE, tm TIME, dt DATETIME(6), ts TIMESTAMP NULL, bin VARBINARY(32), data BLOB, txt TEXT, js JSON, en ENUM('a','b'), nul VARCHAR(10), PRIMARY KEY(id)) DEFAULT CHARSET=utf8mb4",
@@ -31,8 +31,8 @@ var (
 	}
 )
 
-// Java compares and restores by these numbers: another one makes a Java
-// service of the same resource fail to roll back.
+// Java compares and restores values by their JDBC type numbers. With a different number, a Java service that shares the
+// resource would fail to roll back.
 func TestMySQLTypesAreThoseThatJavaWrote(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		db := openMySQL(t, server, capturedDDL...)
@@ -66,7 +66,7 @@ func TestMySQLTypesBeyondTheCaptures(t *testing.T) {
 	})
 }
 
-// vectors is MySQL 9 to a program: what it tells of a VECTOR column.
+// vectors wraps a connection so that its catalogue reports a VECTOR column, as MySQL 9 does.
 type vectors struct{ meta.Queryer }
 
 func (q vectors) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
@@ -94,7 +94,7 @@ func TestVectorsAreBytes(t *testing.T) {
 func TestMySQLColumnProperties(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		integer, unsigned := "int(11)", "int(10) unsigned"
-		if server.Name == "MySQL" { // which shows no width from 8.0.19 on
+		if server.Name == "MySQL" { // MySQL shows no display width from 8.0.19 on
 			integer, unsigned = "int", "int unsigned"
 		}
 		db := openMySQL(t, server, `CREATE TABLE Orders (
@@ -139,7 +139,7 @@ func TestMySQLRefusals(t *testing.T) {
 	})
 }
 
-// What only MariaDB has, or has under this name.
+// This test covers features that only MariaDB has, or that have a different name in MariaDB.
 func TestMariaDBPeculiarities(t *testing.T) {
 	db := open(t, "mysql", testenv.MariaDB(t),
 		"CREATE TABLE t (id UUID PRIMARY KEY, secret INT INVISIBLE, seen INT)",
@@ -160,8 +160,8 @@ func TestMariaDBPeculiarities(t *testing.T) {
 	assert.ErrorIs(t, err, meta.ErrNotATable)
 }
 
-// The server of the tests keeps names apart by case: a table in other letters
-// is no table, however the catalogue's collation compares.
+// Table names are case-sensitive on the test servers. A name in a different case must not find the table, even if the
+// catalogue's collation ignores case.
 func TestMySQLTableNamesFollowTheServersCase(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		db := openMySQL(t, server, "CREATE TABLE Item (id INT PRIMARY KEY)", "CREATE TABLE item (sku INT PRIMARY KEY)", "CREATE TABLE Other (id INT PRIMARY KEY)")
@@ -193,7 +193,8 @@ func TestMySQLOtherDatabase(t *testing.T) {
 	})
 }
 
-// Foreign keys may come from any database. One of a one-to-one relation often has the name of a unique key, which the catalogue lists beside it.
+// Foreign keys may come from any database. The foreign key of a one-to-one relation often has the same name as a unique
+// key, and the catalogue lists both in the same view.
 func TestMySQLReferences(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		here := openMySQL(t, server,
@@ -216,7 +217,8 @@ func TestMySQLReferences(t *testing.T) {
 	})
 }
 
-// MariaDB's catalogue ignores case and accents, which its databases and constraints do not.
+// MariaDB's catalogue compares names without regard to case and accents, although databases and constraints may differ
+// only in those respects.
 func TestMariaDBReferencesWithSimilarNames(t *testing.T) {
 	db := open(t, "mysql", testenv.MariaDB(t), "CREATE TABLE p (id INT PRIMARY KEY)")
 	var name string
@@ -248,7 +250,7 @@ func openLatin1(t *testing.T, dsn string) pool {
 	return open(t, "mysql", cfg.FormatDSN())
 }
 
-// A foreign key that may delete rows is read whole, or deletes are refused.
+// If a foreign key may delete rows and cannot be read completely, deletes must be refused.
 func TestMySQLReferencesInAnotherCharacterSet(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		dsn := server.Database(t)
@@ -270,7 +272,8 @@ func TestMySQLReferencesInAnotherCharacterSet(t *testing.T) {
 	})
 }
 
-// An assignment to any column may change a generated one, and with it the rows of a foreign key that cannot be read.
+// An assignment to any column may change a generated column. If an unreadable foreign key references that column, every
+// UPDATE must therefore be refused.
 func TestMariaDBUnreadableReferenceToAGeneratedColumn(t *testing.T) {
 	dsn := testenv.MariaDB(t)
 	open(t, "mysql", dsn, "CREATE TABLE p (id INT PRIMARY KEY, n INT, twice INT AS (2 * n) STORED, UNIQUE (twice))",
@@ -282,7 +285,8 @@ func TestMariaDBUnreadableReferenceToAGeneratedColumn(t *testing.T) {
 	assert.Empty(t, p.Hazards[1].Column, "every UPDATE is refused")
 }
 
-// catalogueWithoutRules is MariaDB to a user who has rights on single tables.
+// catalogueWithoutRules simulates MariaDB for a user who has privileges only on individual tables. The catalogue hides
+// the rules of foreign keys from this user.
 type catalogueWithoutRules struct{ meta.Queryer }
 
 func (q catalogueWithoutRules) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
@@ -312,7 +316,8 @@ func TestMariaDBRulesFromATablesDefinition(t *testing.T) {
 	}
 }
 
-// explained notes the views of the catalogue for which MariaDB opens all tables of a database, or of all databases.
+// explained is a Queryer that records each catalogue view for which MariaDB opens all tables of a database, or of all
+// databases.
 type explained struct {
 	meta.Queryer
 	scanned *[]string
@@ -331,7 +336,8 @@ func (q explained) Query(ctx context.Context, query string, args ...any) ([][]an
 	return q.Queryer.Query(ctx, query, args...)
 }
 
-// A server may have thousands of tables. Only the foreign keys that refer to a table cannot be found without a look at all of them.
+// A server may have thousands of tables. Only the query for the foreign keys that reference a table may scan all
+// tables.
 func TestMariaDBLooksTablesUpByName(t *testing.T) {
 	db := open(t, "mysql", testenv.MariaDB(t), "CREATE TABLE p (id INT PRIMARY KEY, code INT UNIQUE)",
 		"CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id))")
@@ -341,8 +347,7 @@ func TestMariaDBLooksTablesUpByName(t *testing.T) {
 	assert.Equal(t, []string{"key_column_usage"}, scanned)
 }
 
-// Without arguments in the query the driver speaks the text protocol, where
-// every value comes as bytes.
+// For a query without arguments, the driver uses the text protocol, in which every value arrives as bytes.
 func TestMySQLTextProtocol(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		dsn := server.Database(t)
@@ -366,7 +371,7 @@ func TestMySQLLostConnectionIsNotAVerdict(t *testing.T) {
 	assert.ErrorContains(t, err, "read the schema of table t")
 }
 
-// interrupted ends the context of the query that contains a text.
+// interrupted is a Queryer that cancels the context of each query that contains the text at.
 type interrupted struct {
 	pool
 	at string
@@ -381,8 +386,8 @@ func (i interrupted) Query(ctx context.Context, query string, args ...any) ([][]
 	return i.pool.Query(ctx, query, args...)
 }
 
-// A request that is cancelled while the schema is read must not make the table one that
-// nobody may change until the cache forgets it.
+// A cancellation during the read of a schema must not be mistaken for a missing privilege. Otherwise all changes of the
+// table would be refused until its cache entry expires.
 func TestACancelledQueryIsNoMissingRight(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		db := openMySQL(t, server, "CREATE TABLE t (id INT PRIMARY KEY)")

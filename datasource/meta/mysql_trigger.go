@@ -17,7 +17,7 @@ var mysqlLanguage = &language{
 		json_extract json_unquote json_valid json_length json_object json_array`),
 }
 
-// Functions and keywords that return the current time.
+// mysqlClockFunctions and mysqlClockKeywords are the functions and keywords that return the current time.
 var (
 	mysqlClocks = strings.Fields(`now( sysdate( current_timestamp( localtimestamp( localtime( utc_timestamp( curdate(
 		current_date( utc_date( unix_timestamp(`)

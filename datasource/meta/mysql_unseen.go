@@ -78,6 +78,7 @@ func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []s
 // cascades returns a hazard if a DELETE on MariaDB opens more tables than the visible foreign keys explain.
 func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []schema.Hazard {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
+	// Together, these statements open the tables that the visible foreign keys account for.
 	explaining := []string{"SELECT 1 FROM " + table}
 	for _, key := range t.References {
 		child := schema.MySQL.QuoteTable(key.Schema, key.Table)
@@ -151,6 +152,8 @@ func (p *openCounter) measure(ctx context.Context, statements []string) []int64 
 	return counts
 }
 
+// readCounters returns the result of openCountersQuery, by the name of the counter. It returns nil after an earlier
+// error.
 func (p *openCounter) counters(ctx context.Context) map[string]int64 {
 	if p.err != nil {
 		return nil

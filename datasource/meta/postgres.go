@@ -76,6 +76,8 @@ var postgresKinds = map[string]string{
 	"c": "a composite type", "t": "a TOAST table", "I": "an index",
 }
 
+// postgresTableQuery returns a relation's OID, name, schema, kind and persistence, whether other tables inherit from
+// it, whether it has a foreign table as a partition, and the schema and name of its partition root.
 const postgresTableQuery = `SELECT c.oid::text, c.relname::text, s.nspname::text, c.relkind::text, c.relpersistence::text,
 	(EXISTS (SELECT 1 FROM pg_catalog.pg_inherits AS i WHERE i.inhparent = c.oid))::text,
 	(EXISTS (SELECT 1 FROM pg_catalog.pg_partition_tree(c.oid) AS p JOIN pg_catalog.pg_class AS f ON f.oid = p.relid WHERE f.relkind = 'f'))::text,
@@ -116,6 +118,16 @@ func postgresTable(ctx context.Context, conn Queryer, n name) (*schema.Table, er
 	return t, nil
 }
 
+// postgresColumnQuery returns one row for each column of a table. The result columns are:
+//   - 0: the name
+//   - 1 to 4: the name, kind, schema and SQL spelling of the underlying type
+//   - 5: the number of domains above that type
+//   - 6: whether the column is nullable
+//   - 7 and 8: pg_attribute's attidentity and attgenerated
+//   - 9: whether the column has a default
+//   - 10: whether its collation is nondeterministic
+//   - 11: the default expression
+//   - 12: the schema of the type's = operator, if that operator is not on the search path
 const postgresColumnQuery = `WITH RECURSIVE base AS (
 		SELECT a.attnum, a.atttypid AS typ, a.atttypmod AS mod, 0 AS depth FROM pg_catalog.pg_attribute AS a
 		WHERE a.attrelid = $1::text::oid AND a.attnum > 0 AND NOT a.attisdropped
@@ -142,9 +154,16 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 	for _, row := range rows {
 		r := record{values: row}
 		c := schema.Column{
-			Name: r.text(0), DatabaseType: r.text(1), Cast: r.text(4), Nullable: r.text(6) == "true",
-			AutoIncrement: r.text(7) != "" || r.text(9) == "true", Identity: r.text(7) == "a", Generated: r.text(8) != "",
-			CaseInsensitive: r.text(1) == "citext" || r.text(10) == "true", Default: constant(r.text(11)), OperatorSchema: r.text(12),
+			Name:            r.text(0),
+			DatabaseType:    r.text(1),
+			Cast:            r.text(4),
+			Nullable:        r.text(6) == "true",
+			AutoIncrement:   r.text(7) != "" || r.text(9) == "true",
+			Identity:        r.text(7) == "a",
+			Generated:       r.text(8) != "",
+			CaseInsensitive: r.text(1) == "citext" || r.text(10) == "true",
+			Default:         constant(r.text(11)),
+			OperatorSchema:  r.text(12),
 		}
 		if c.Default != nil { // Keep the default as text, which the column's type will interpret.
 			written := fmt.Sprint(c.Default)
@@ -302,6 +321,8 @@ func postgresAdoptKey(ctx context.Context, conn Queryer, t *schema.Table) error 
 	return err
 }
 
+// postgresNotValidQuery returns one row for each column of a NOT VALID constraint: the constraint's name, the column,
+// and a SQL condition that is true for a row that violates the constraint.
 const postgresUnprovenQuery = `SELECT k.conname::text, a.attname::text, CASE k.contype
 		WHEN 'c' THEN '(' || pg_get_expr(k.conbin, k.conrelid) || ') IS FALSE'
 		WHEN 'n' THEN format('%I IS NULL', a.attname)
@@ -338,8 +359,8 @@ func postgresUnproven(ctx context.Context, conn Queryer, t *schema.Table) (all [
 	return all, nil
 }
 
-// postgresDefinitions implements catalogue.definitions, including the constraints of partitions and domains. It formats
-// policies like the expressions of generated columns, as "AS (…)".
+// readPostgresConstraints implements catalogue.readConstraints, including the constraints of partitions and domains. It
+// formats policies like the expressions of generated columns, as "AS (…)".
 func postgresDefinitions(ctx context.Context, conn Queryer, _ name, t *schema.Table) ([][]any, error) {
 	return conn.Query(ctx, `WITH RECURSIVE tree (oid) AS (
 			SELECT $1::text::oid UNION SELECT inhrelid FROM tree JOIN pg_catalog.pg_inherits ON inhparent = tree.oid),

@@ -25,6 +25,7 @@ var postgresRules = map[string]schema.Hazard{"2": {Update: true}, "3": {Insert: 
 const postgresRuleQuery = `SELECT rulename::text, ev_type::text FROM pg_catalog.pg_rewrite
 	WHERE ev_class = $1::text::oid AND ev_enabled <> 'D' ORDER BY 1`
 
+// readPostgresHazards returns the hazards of a table's triggers and rewrite rules. It also adds the triggers to t.
 func postgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
 	oid := postgresOID(t)
 	triggers, err := postgresTriggers(ctx, conn, t)

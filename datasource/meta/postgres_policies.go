@@ -12,6 +12,9 @@ import (
 // policyCommands maps the letters in pg_policy.polcmd to the commands to which a policy applies.
 var policyCommands = map[string]string{"r": "SELECT", "a": "INSERT", "w": "UPDATE", "d": "DELETE"}
 
+// postgresPolicyQuery returns no rows unless row-level security is active for the user. For each policy that applies to
+// the user, it returns the name, the command, whether the policy is permissive, all its code including called
+// functions, its USING condition and its WITH CHECK condition.
 const postgresPolicyQuery = `SELECT p.polname::text, COALESCE(p.polcmd, '')::text, COALESCE(p.polpermissive, false)::text,
 	concat_ws(' ', pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid), (SELECT string_agg(pg_get_functiondef(f.oid), ' ')
 		FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_proc AS f ON f.oid = d.refobjid AND f.prokind = 'f'

@@ -87,7 +87,8 @@ func (c *preparedCheck) analysisIn(o observation) string {
 	return r.text(0) + " " + r.text(1)
 }
 
-// note updates repeats and useless from an observation. They determine which queries the next probes send.
+// recordResult updates lastWasProven and uselessResults from an observation. They determine which queries the next
+// probes send.
 func (c *preparedCheck) note(o observation, fromSnapshot func(observation) bool) {
 	if !c.isIn(o) {
 		return
@@ -111,6 +112,7 @@ func (c *preparedCheck) isProven(analysis string) bool {
 	return c.proven.Get(analysis)
 }
 
+// markProven records that the table was unchanged when the check returned the given result.
 func (c *preparedCheck) prove(analysis string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// withPreparedCheck returns the database with another cache and one connection, whose pipelined probe has come to leave
-// the table's columns alone. It returns nil for MySQL.
+// withPreparedCheck returns the same database with a separate cache and a single connection. It waits until the
+// pipelined probe relies on the prepared check, and no longer queries the table's columns. It returns nil for MySQL.
 func (w *watched) withPreparedCheck(need meta.Need) *watched {
 	if w.dialect != schema.PostgreSQL {
 		return nil
@@ -28,7 +28,8 @@ func (w *watched) withPreparedCheck(need meta.Need) *watched {
 	return p
 }
 
-// isFresh sends a pipelined probe in a transaction that begins with statements.
+// isFresh runs the given statements in a new transaction, and then reports whether a pipelined probe confirms the
+// cached table.
 func (w *watched) isFresh(need meta.Need, statements ...string) bool {
 	table := w.cached()
 	tx := w.begin(statements...)
@@ -51,7 +52,7 @@ const quietTrigger = "CREATE TRIGGER quiet BEFORE UPDATE ON acct FOR EACH ROW EX
 
 func TestAnOldSnapshotProvesNoPreparedCheck(t *testing.T) {
 	w := watchPostgres(t)
-	w.run(w.child("line")) // so that the trigger changes no row of the catalogue
+	w.run(w.child("line")) // the table now has triggers, so a further trigger adds a catalogue row but changes none
 	p := w.withPreparedCheck(meta.NeedTable)
 	table := p.cached()
 	probe := p.cache.Probe(table, meta.NeedTable).Pipelined()
@@ -59,7 +60,7 @@ func TestAnOldSnapshotProvesNoPreparedCheck(t *testing.T) {
 	old := p.begin("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
 	w.run(quietTrigger)
 	answers := p.send(old, probe)
-	answers[0][0][0] = "1 analysed before the transaction" // as if the driver had only now prepared it
+	answers[0][0][0] = "1 analysed before the transaction" // as if the driver had just prepared the check
 	fresh, err := p.cache.Confirm(t.Context(), old, table, probe, answers)
 	require.NoError(t, err)
 	require.True(t, fresh, "the snapshot hides the trigger")
@@ -71,7 +72,8 @@ func TestAnOldSnapshotProvesNoPreparedCheck(t *testing.T) {
 	assert.False(t, fresh)
 }
 
-// Both analyses then have the time of the same transaction.
+// The server analyses the check twice in one transaction, so both analyses have the same time. The migration between
+// them must still be detected.
 func TestAMigrationBetweenTwoPreparedChecksOfOneTransaction(t *testing.T) {
 	w := watchPostgres(t)
 	p := w.withPreparedCheck(meta.NeedTable)

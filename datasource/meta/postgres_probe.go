@@ -81,6 +81,9 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 	if len(rows) == 0 {
 		return nil, noTable()
 	}
+
+	// Keep the parts whose condition holds. The result has the OID, the lock statement and the pg_class part, then one
+	// column for each element of postgresParts, and finally the session's settings.
 	r := record{values: rows[0]}
 	oid := r.text(0)
 	parts := postgresClass
@@ -97,6 +100,7 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 			otherParts = append(otherParts, part.indicator)
 		}
 	}
+
 	from := " FROM pg_catalog.pg_class AS c WHERE c.oid = '" + oid + "'::oid"
 	ofSession := postgresResolve(quoted) + "::oid::text, current_setting('transaction_isolation'), " + PostgresSession
 	table := &indicator{

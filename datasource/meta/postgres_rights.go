@@ -13,13 +13,14 @@ const postgresRightsQuery = `SELECT current_user::text, has_table_privilege(t.oi
 		WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND NOT has_column_privilege(t.oid, a.attnum, 'INSERT')), '')::text
 	FROM (SELECT to_regclass($1)::oid AS oid) AS t`
 
+// postgresRightsHazards implements [Rights] for PostgreSQL.
 func postgresRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Hazard, err error) {
 	table := schema.PostgreSQL.QuoteTable(n.schema, n.table)
 	rows, err := conn.Query(ctx, postgresRightsQuery, table)
 	if err != nil {
 		return nil, err
 	}
-	if rows[0][3] == nil {
+	if rows[0][3] == nil { // has_table_privilege returns NULL if the table does not exist
 		return nil, fmt.Errorf("%w: %s", ErrNoTable, table)
 	}
 	r := record{values: rows[0]}

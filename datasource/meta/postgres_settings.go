@@ -12,6 +12,8 @@ import (
 )
 
 var (
+	// settingCall matches any call of current_setting. literalSettingCall matches a call whose argument starts with a
+	// string literal, and captures the literal. concatenatedSettingCall matches a call that appends to that literal.
 	readsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(`)
 	namesSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'+([^']+)'`)
 	joinsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'[^']*'\s*\|\|`)

@@ -2,7 +2,7 @@ package meta
 
 import ()
 
-// Functions and keywords that return the current time.
+// postgresClockFunctions and postgresClockKeywords are the functions and keywords that return the current time.
 var (
 	postgresClocks = []string{"now", "clock_timestamp", "statement_timestamp", "transaction_timestamp"}
 	postgresWords  = []string{"current_timestamp", "localtimestamp", "current_date"}
@@ -71,6 +71,8 @@ func (b *body) postgresClock() bool {
 			return false
 		}
 	}
+
+	// Any number of casts and conversions may follow.
 	for {
 		switch {
 		case b.take("::"):
@@ -119,6 +121,7 @@ func (b *body) changes() bool {
 		(b.wholeRow("old") && b.takes("is distinct from") && b.wholeRow("new"))
 }
 
+// takeWholeRow consumes a reference to a whole row. For the row "new", that is ROW(new.*), new.* or new.
 func (b *body) wholeRow(row string) bool {
 	if b.take("row", "(", row, ".", "*", ")") || b.take(row, ".", "*") {
 		return true

@@ -56,8 +56,8 @@ func TestPostgresColumns(t *testing.T) {
 	}, table)
 }
 
-// Java compares and restores by these numbers: another one makes a Java
-// service of the same resource fail to roll back.
+// Java compares and restores values by their JDBC type numbers. With a different number, a Java service that shares the
+// resource would fail to roll back.
 func TestPostgresTypesAreThoseThatJavaWrote(t *testing.T) {
 	f, err := os.Open(filepath.Join("..", "undo", "testdata", "undo-postgresql.jsonl"))
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func TestPostgresTypesAreThoseThatJavaWrote(t *testing.T) {
 	assert.Greater(t, compared, 100)
 }
 
-// javaFields are the columns of an undo record's tables, with their numbers.
+// javaFields returns the JDBC type numbers in an undo record, by table and by column.
 func javaFields(t *testing.T, record string) map[string]map[string]int {
 	t.Helper()
 	type list[T any] [2]json.RawMessage
@@ -143,7 +143,7 @@ func javaFields(t *testing.T, record string) map[string]map[string]int {
 	return all
 }
 
-// A name without a schema means what it means to the connection's statements.
+// A name without a schema resolves to the same table as in the connection's statements.
 func TestPostgresNamesFollowTheSearchPath(t *testing.T) {
 	db := openPostgres(t, "CREATE SCHEMA one", "CREATE SCHEMA two", "CREATE TABLE two.t (id INT PRIMARY KEY)", "CREATE TABLE public.t (id INT PRIMARY KEY)")
 	db.SetMaxOpenConns(1)
@@ -232,8 +232,8 @@ func TestPostgresHazards(t *testing.T) {
 	}, hazards("odd"))
 }
 
-// A trigger that only writes the time is no hazard, if it does so at every change and no other row
-// depends on the column.
+// A trigger that only sets a column to the current time is not a hazard, provided that it fires for every change and
+// that no other row depends on the column.
 func TestPostgresTriggersThatWriteTheTime(t *testing.T) {
 	db := openPostgres(t, "CREATE EXTENSION moddatetime",
 		"CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.t = now(); RETURN NEW; END $$",

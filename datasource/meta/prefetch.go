@@ -43,11 +43,13 @@ func (r request) answeredBy(a response) bool { return r.equal(a.request) }
 // queries with expect. When it runs one of them, the prefetcher sends the announced queries as a batch, and keeps the
 // other results for later calls. Each result is used once. Announcing a query that is never run costs only time.
 type prefetcher struct {
+	// expected holds the announced queries that have not been sent, and fetched holds the results that have not been
+	// used.
 	conn     Queryer
 	expected []request
 	fetched  []response
-	// overtaken is set once a query has been sent while prefetched results were still unused. Those results are then
-	// older than that query's. See barrier.
+	// fetchedOutdated is set once a query has been sent while prefetched results were still unused. The prefetched
+	// results are then older than that query's result. See barrier.
 	overtaken bool
 }
 

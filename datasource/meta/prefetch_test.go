@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// batching takes batches as a pipeline does: it stops at the first error.
+// batching is a Queryer that supports batches. Like a pipeline, it stops at the first error.
 type batching struct{ meta.Queryer }
 
 func (b batching) QueryBatch(ctx context.Context, queries []string, args [][]any) (answers [][][]any, _ error) {
@@ -43,7 +43,8 @@ func TestBatchesReadTheSameTable(t *testing.T) {
 	})
 }
 
-// Without SHOW CREATE TABLE, further indicators are asked for after the batch that has read the columns.
+// If SHOW CREATE TABLE is refused, the substitute indicators are queried after the batch that has read the columns. A
+// migration in between must not leave outdated columns in the cache.
 func TestAMigrationBetweenABatchAndALateIndicator(t *testing.T) {
 	w := newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t))
 	migrated := false

@@ -123,6 +123,7 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 		p.watch.stale.Store(true)
 		return false, nil
 	}
+
 	o := observation{conn: conn, need: p.need, at: time.Now(), queries: p.Queries, answers: answers}
 	p.watch.prepared.note(o, p.watch.fromSnapshot)
 	if p.Outside != nil && p.watch.fromSnapshot(o) {
@@ -135,6 +136,7 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 		if err == nil {
 			return fresh, nil
 		}
+		// The other connection has failed, so fall back to the transaction's own results.
 	}
 	fresh, err = c.confirm(ctx, t, p.watch, o)
 	if isVerdict(err) {
@@ -163,6 +165,8 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 		}
 		w = c.Probe(current, o.need).watch
 	}
+
+	// current was read after the observation.
 	same := reflect.DeepEqual(current, t)
 	if !w.bySession {
 		// The table may have been read through another transaction's old snapshot, so check the indicators anyway.
@@ -209,6 +213,7 @@ func (c *Cache) CurrentIn(ctx context.Context, conn Queryer, path, schemaName, t
 	return nil, fmt.Errorf("the schema of table %s keeps changing: try again after the migration", table)
 }
 
+// send runs the probe's lock and queries on conn, and returns the rows of each query.
 func (p Probe) send(ctx context.Context, conn Queryer) (answers [][][]any, err error) {
 	if p.Lock != "" {
 		if _, err := conn.Query(ctx, p.Lock); err != nil {

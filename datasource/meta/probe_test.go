@@ -38,14 +38,14 @@ func (tx transaction) Query(ctx context.Context, query string, args ...any) ([][
 	return wrap.ScanAll(rows)
 }
 
-// watched is a database with the table acct, which the cache knows. Migrations run on admin.
+// watched is a test database with the table acct, and a cache for that database. Migrations run on the pool admin.
 type watched struct {
 	*testing.T
 	dialect   schema.Dialect
 	dsn       string
 	admin, db pool
 	cache     *meta.Cache
-	// prepared is made by withPreparedCheck.
+	// prepared is created by withPreparedCheck.
 	prepared *watched
 }
 
@@ -103,7 +103,7 @@ func (w *watched) run(statements ...string) {
 	}
 }
 
-// as continues as a new user with the given privileges.
+// as creates a user with the given privileges, and makes w connect as that user from now on.
 func (w *watched) as(privileges string) {
 	user := "u" + strings.ToLower(rand.Text()[:12])
 	w.run("CREATE USER "+user+w.either(" IDENTIFIED BY 'secret'", ""), "GRANT "+privileges+" TO "+user)
@@ -160,7 +160,8 @@ func (w *watched) confirm(tx transaction, table *schema.Table, p meta.Probe) boo
 	return fresh
 }
 
-// notices checks that each migration, whose statements are separated by " / ", shows at once.
+// notices runs each migration, and checks that the cache detects it immediately. The statements of one migration are
+// separated by " / ".
 func (w *watched) notices(need meta.Need, migrations ...string) {
 	w.Helper()
 	for _, migration := range migrations {
@@ -278,7 +279,7 @@ func TestKnownAnswersNeedNoQuery(t *testing.T) {
 		tx := w.begin()
 		p := w.cache.Probe(table, meta.NeedReferences)
 		answers := w.send(tx, p)
-		for _, conn := range []meta.Queryer{tx, nil} { // other tests move MySQL's counters before the first
+		for _, conn := range []meta.Queryer{tx, nil} { // the first call may need queries, because other tests change MySQL's counters
 			fresh, err := w.cache.Confirm(w.Context(), conn, table, p, answers)
 			require.NoError(w, err)
 			assert.True(w, fresh)
@@ -312,7 +313,8 @@ func TestConcurrentTransactionsShareTheNewTable(t *testing.T) {
 	})
 }
 
-// blocked starts a migration, and returns when that waits for a lock.
+// blocked starts a migration, and returns once the migration is waiting for a lock. The channel receives the
+// migration's result.
 func (w *watched) blocked(migration string) <-chan error {
 	done := make(chan error, 1)
 	go func() { _, err := w.admin.Exec(migration); done <- err }()
@@ -330,7 +332,7 @@ func TestAForeignKeyThatTakesLongToAdd(t *testing.T) {
 		w.run("CREATE TABLE line (acct BIGINT UNSIGNED PRIMARY KEY)")
 		cfg, err := mysql.ParseDSN(w.dsn)
 		require.NoError(w, err)
-		cfg.Params = map[string]string{"foreign_key_checks": "0"} // a checked key locks the parent
+		cfg.Params = map[string]string{"foreign_key_checks": "0"} // with checks, adding the key would lock the parent table
 		w.admin = open(w.T, "mysql", cfg.FormatDSN())
 		reader := w.begin("SELECT * FROM line")
 		done := w.blocked("ALTER TABLE line ADD FOREIGN KEY (acct) REFERENCES acct (id) ON DELETE CASCADE")
@@ -348,7 +350,7 @@ func TestAForeignKeyThatTakesLongToAdd(t *testing.T) {
 func TestAReferringTableThatDDLHasLocked(t *testing.T) {
 	w := newWatched(t, schema.MySQL, "mysql", testenv.MariaDB(t))
 	w.run(w.child("line"))
-	for _, until := range []string{"SHOW WARNINGS", "SHOW CREATE TABLE `line`"} { // the key is new, then known
+	for _, until := range []string{"SHOW WARNINGS", "SHOW CREATE TABLE `line`"} { // the cache knows the key only in the second round
 		reader := w.begin("SELECT * FROM tally")
 		tx := w.begin()
 		done := w.blocked("RENAME TABLE line TO u, u TO line, tally TO u, u TO tally")
@@ -371,7 +373,8 @@ func TestSessionsWithOtherPlansShareATable(t *testing.T) {
 	assert.Same(t, w.current(meta.NeedTable), w.current(meta.NeedTable, "SET enable_indexscan = off"))
 }
 
-// MySQL counts a statement when it starts, so a transaction that it waits for sees the new count with the old schema.
+// MySQL counts a DDL statement when it starts. A transaction that blocks the statement therefore sees the new count
+// together with the old schema.
 func TestAMigrationWaitsForTheProbesLock(t *testing.T) {
 	watchEach(t, func(w *watched) {
 		table := w.cached()

@@ -25,7 +25,7 @@ func (p pool) Query(ctx context.Context, query string, args ...any) ([][]any, er
 	return wrap.ScanAll(rows)
 }
 
-// open connects and creates the tables.
+// open connects to a database, and runs the given DDL statements.
 func open(t *testing.T, driver, dsn string, ddl ...string) pool {
 	t.Helper()
 	db, err := sql.Open(driver, dsn)
@@ -38,7 +38,7 @@ func open(t *testing.T, driver, dsn string, ddl ...string) pool {
 	return pool{db}
 }
 
-// onMySQL runs a test on each server of MySQL's dialect.
+// onMySQL runs a test on each test server that uses the MySQL dialect.
 func onMySQL(t *testing.T, test func(t *testing.T, server testenv.MySQLServer)) {
 	t.Helper()
 	for _, server := range testenv.MySQLServers() {

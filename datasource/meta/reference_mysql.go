@@ -110,7 +110,7 @@ const showWarnings = "SHOW WARNINGS"
 
 // mysqlScan runs a query of information_schema that opens many tables. If the session holds locks, MariaDB and MySQL
 // 5.7 skip the tables that DDL has locked, and issue a warning. mysqlScan then retries the query briefly and merges the
-// results. whole is true if every table was included in at least one result.
+// results. complete is true if every table was included in at least one result.
 func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (all [][]any, whole bool, _ error) {
 	const tableSkipped, attempts = "1684", 5
 	seen := map[string]bool{}
@@ -125,11 +125,12 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 				all, seen[id] = append(all, row), true
 			}
 		}
+
 		warnings, err := conn.Query(ctx, showWarnings)
 		if err != nil && !mysqlRefused(err) {
 			return nil, false, err
 		}
-		missing := false
+		missing := false // whether all attempts so far have skipped the same table
 		for _, warning := range warnings {
 			if r := (record{values: warning}); r.text(1) == tableSkipped {
 				skips[r.text(2)]++
@@ -184,6 +185,7 @@ func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForei
 	if err != nil {
 		return err
 	}
+
 	err = askAbout(ctx, conn, hidden, (*mysqlForeignKey).definitionQuery, func(k *mysqlForeignKey, rows [][]any) {
 		if !k.parseRules(firstRow(rows).text(1)) {
 			return

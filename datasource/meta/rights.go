@@ -23,6 +23,7 @@ func denied(user, right, table, change string, h schema.Hazard) schema.Hazard {
 	return h
 }
 
+// These phrases name a kind of change in the reason of a hazard.
 const (
 	afterInsert = "an INSERT"
 	afterUpdate = "an UPDATE"

@@ -32,7 +32,7 @@ func TestSQLiteColumns(t *testing.T) {
 		PrimaryKey: []string{"id"},
 		Unique:     []schema.UniqueKey{{Name: "the primary key", Columns: []schema.UniqueColumn{{Name: "id"}}}},
 	}, table)
-	// SQLite itself agrees about what an INSERT without a column list fills.
+	// Check that SQLite itself expects the same number of values in an INSERT without a column list.
 	_, err = db.Exec("INSERT INTO orders VALUES (NULL, 'x', 1, 1, 1, 1, 1)")
 	require.NoError(t, err)
 	assert.Len(t, table.InsertColumns(), 7)

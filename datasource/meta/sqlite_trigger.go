@@ -22,6 +22,7 @@ var sqliteLanguage = &language{
 // transaction.
 var sqliteOnConflict = regexp.MustCompile(`(?i)\bON\s+CONFLICT\s+(REPLACE|IGNORE|FAIL|ROLLBACK)\b`)
 
+// readSQLiteHazards returns the hazards of a table's ON CONFLICT clauses and triggers. It also adds the triggers to t.
 func sqliteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards []schema.Hazard, err error) {
 	rows, err := conn.Query(ctx, `SELECT type, name, sql FROM main.sqlite_schema WHERE type IN ('table', 'trigger') AND tbl_name = ? COLLATE NOCASE`, t.Name)
 	if err != nil {
@@ -70,7 +71,9 @@ func sqliteTrigger(t *schema.Table, name, text string) trigger {
 	b.name()
 	b.takes("for each row")
 	ahead := *b
-	always := on == event+1 && ahead.take("begin")
+	always := on == event+1 && ahead.take("begin") // there is neither an OF list nor a WHEN clause
+
+	// Rewrite the updates of the trigger's own row as assignments, and analyze the result.
 	var tokens []string
 	for len(b.rest) > 0 {
 		ahead = *b

@@ -21,6 +21,7 @@ var unindexed = map[string]string{
 // calls from memory. The result is not safe for concurrent use.
 func Survey(conn Queryer) Queryer { return survey{conn, map[string]map[string][][]any{}} }
 
+// survey is the Queryer that Survey returns.
 type survey struct {
 	conn Queryer
 	// answers caches the result rows by query and by table.

@@ -55,7 +55,7 @@ func newBody(l *language, text string) (b *body, sure bool) {
 		token := bodyToken.FindString(text)
 		text = text[len(token):]
 		switch {
-		case token == "'" || token == `"` || token == "`":
+		case token == "'" || token == `"` || token == "`": // a quote that bodyToken could not pair
 			sure = false
 		case strings.HasPrefix(token, "--"):
 			sure = sure && !strings.Contains(token, "\r") && (!l.blanksCount || blankComment.MatchString(token))
@@ -105,7 +105,7 @@ func (b *body) name() (string, bool) {
 	}
 	token, quote := b.rest[0], b.rest[0][:1]
 	switch {
-	case bodyWord.MatchString(token):
+	case bodyWord.MatchString(token): // an unquoted name
 	case strings.Contains(b.quotes, quote):
 		token = strings.ReplaceAll(token[1:len(token)-1], quote+quote, quote)
 	default:

@@ -30,8 +30,9 @@ var (
 // beforeStatement lists the tokens that may precede an assignment.
 var beforeStatement = strings.Fields("; , begin then else loop set")
 
-// analyze consumes a trigger's body, and sets r.Local, r.ReadOnly, r.Assigns and r.stamps. always must be true only if
-// the trigger fires for every row that is written. Otherwise no assignment counts as a timestamp that is always set.
+// analyze consumes a trigger's body, and sets the trigger's Local, ReadOnly, Assigns and stamps. always must be true
+// only if the trigger fires for every row that is written. Otherwise no assignment counts as a timestamp that is always
+// set.
 func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 	r.Local, r.ReadOnly = true, b.sure && (slices.Contains(b.rest, "begin") || slices.Contains(b.rest, "new"))
 	variables := b.variables()

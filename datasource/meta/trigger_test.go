@@ -11,7 +11,7 @@ import (
 
 var account = &schema.Table{Name: "acct", PrimaryKey: []string{"id"}, Columns: []schema.Column{{Name: "id"}, {Name: "n"}, {Name: "t"}}}
 
-// summary is "local" and the stamped columns, or "" for a trigger that is not local.
+// summary returns "local" followed by the stamped columns, or "" for a trigger that is not row-local.
 func (r trigger) summary() string {
 	if !r.Local {
 		return ""

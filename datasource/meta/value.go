@@ -52,6 +52,7 @@ func (r *record) number(i int) int64 {
 	return n
 }
 
+// fail stores the error for column i in r.err, unless an earlier error is already stored.
 func (r *record) fail(i int) {
 	if r.err != nil {
 		return

@@ -15,8 +15,9 @@ const (
 	// maxAnswers is the maximum number of accepted results that an indicator keeps. There can be several, because
 	// sessions with different settings describe the same table differently.
 	maxAnswers = 8
-	// enoughHolders is the number of transactions that must hold a table's lock before probes omit its locked
-	// indicators. With that many, at least one is likely to still hold the lock when the probe's results arrive.
+	// enoughHolders is the number of transactions that must hold a table's lock before probes omit the indicators that
+	// are fixed under that lock. With that many, at least one is likely to still hold the lock when the probe's results
+	// arrive.
 	enoughHolders = 3
 	// holdersTrusted is how long after an indicator's last check the holders' locks are trusted. It limits the harm if
 	// a holder's session has been killed and the holder has not noticed yet.
@@ -93,7 +94,7 @@ type indicator struct {
 	answers []string
 }
 
-// among returns the index of the query in queries that provides the result for s, or -1 if there is none.
+// indexIn returns the index of the query in queries that provides the indicator's result, or -1 if there is none.
 func (s *indicator) among(queries []string) int {
 	return slices.IndexFunc(queries, func(query string) bool { return query == s.query || query == s.wider })
 }
@@ -111,8 +112,8 @@ type observation struct {
 	answers [][][]any
 }
 
-// answer returns the digest of the result for s. It runs the query of s first if the observation has no result for it
-// yet.
+// digestFor returns the digest of an indicator's result. It first runs the indicator's query if the observation has no
+// result for it yet.
 func (o *observation) answer(ctx context.Context, s *indicator) (string, error) {
 	if i := s.among(o.queries); i >= 0 {
 		return s.digest(o.answers[i]), nil
@@ -152,7 +153,7 @@ func (w *watch) queries(need Need) []string {
 	queries := make([]string, 0, len(w.indicators))
 	for _, s := range w.indicators {
 		if s.wider != "" && need == NeedReferences {
-			continue
+			continue // another indicator sends the wider query
 		}
 		if s.need <= need && !w.held(s, enoughHolders) && !slices.Contains(queries, s.query) {
 			queries = append(queries, s.query)
@@ -161,8 +162,8 @@ func (w *watch) queries(need Need) []string {
 	return queries
 }
 
-// held reports whether s need not be checked, because at least the given number of transactions hold the table's lock
-// and s was confirmed recently.
+// canSkip reports whether an indicator need not be checked, because at least the given number of transactions hold the
+// table's lock and the indicator was confirmed recently.
 func (w *watch) held(s *indicator, holders int32) bool {
 	return s.locked && w.holders.Load() >= holders && time.Since(*s.seenAt.Load()) < holdersTrusted
 }
@@ -182,7 +183,7 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 	analysis := w.prepared.analysisIn(o)
 	proven := w.prepared.isProven(analysis)
 	if proven {
-		indicators = indicators[1:]
+		indicators = indicators[1:] // the prepared check replaces the first indicator
 	}
 	for _, s := range indicators {
 		if s.need > o.need || s.among(o.queries) < 0 && w.held(s, 1) {
@@ -198,7 +199,7 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 	return true, nil
 }
 
-// agrees reports whether the indicator s still matches t.
+// agrees reports whether one indicator still matches t.
 func (o *observation) agrees(ctx context.Context, t *schema.Table, s *indicator) (bool, error) {
 	answer, err := o.answer(ctx, s)
 	if err != nil {
@@ -236,8 +237,8 @@ func (w *watch) inherit(former *watch) {
 	}
 }
 
-// check reports whether the part of the definition that s covers still matches t. answer is the digest of the current
-// result. If that digest is new, check calls s.verify, where there is one.
+// check reports whether the part of the definition that the indicator covers still matches t. answer is the digest of
+// the current result. If that digest is new, check calls verify, where there is one.
 func (s *indicator) check(ctx context.Context, t *schema.Table, o observation, answer string) (bool, error) {
 	if s.accepts(answer) {
 		return true, nil
@@ -249,7 +250,8 @@ func (s *indicator) check(ctx context.Context, t *schema.Table, o observation, a
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
 	case <-time.After(longestRead):
-		// The other caller may be waiting for a migration, which in turn waits for this transaction.
+		// The other caller may be waiting for a migration, which in turn waits for this transaction. Continue without
+		// the semaphore.
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
@@ -272,6 +274,7 @@ func (s *indicator) accepts(answer string) bool {
 	return slices.Contains(s.answers, answer)
 }
 
+// accept adds a digest to the accepted digests, and drops the oldest if there would be more than maxAnswers.
 func (s *indicator) accept(answer string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -305,8 +308,10 @@ type budget struct {
 	repaid time.Time
 }
 
+// budgetShare is the ratio of the elapsed time to the time that costly checks may take.
 const budgetShare = 100
 
+// exhausted reports whether costly checks must be skipped for now.
 func (b *budget) spent() bool {
 	if b == nil {
 		return false
@@ -316,6 +321,7 @@ func (b *budget) spent() bool {
 	return time.Until(b.repaid) > budgetShare*longestRead
 }
 
+// spend charges the duration of a costly check to the budget.
 func (b *budget) spend(d time.Duration) {
 	if b == nil {
 		return

@@ -26,6 +26,8 @@ func (c *Conn) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return results
 }
 
+// sendBatch implements SendBatch. The batch goes through AT's executor if the scope of its statements is protected, and
+// straight to pgx otherwise.
 func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err error) {
 	co := &c.checkout
 	var scope exec.Scope
@@ -153,7 +155,7 @@ type bufferedBatch struct {
 	results []pgx.Rows
 	// failure is the error that stopped the batch, if any. It is returned after the last of the results.
 	failure error
-	// read is the number of results that have been handed to the application.
+	// numRead is the number of results that have been handed to the application.
 	read int
 	// err is the first error that the application has encountered. Once it is set, no further results are returned.
 	err error

@@ -38,7 +38,7 @@ func (s *shop) withOrders(n int) *shop {
 	return s
 }
 
-// batchStatements take two numbers. The first chooses the row.
+// batchStatements are statements with two integer arguments. The first argument selects the row.
 var batchStatements = []string{
 	"UPDATE orders SET total = total + $2 WHERE id = $1",
 	"UPDATE orders SET total = total - $2 WHERE id = $1 AND total >= $2 RETURNING *",
@@ -59,7 +59,7 @@ const (
 	lockOrder   = "SELECT total + $2 FROM orders WHERE id = $1 FOR UPDATE"
 )
 
-// places are where a batch can be sent.
+// places holds the ways to send a batch: on the pool, directly in a transaction, and in a nested transaction.
 var places = map[string]func(context.Context, querier, func(querier) error) error{
 	"pool": func(_ context.Context, db querier, send func(querier) error) error { return send(db) },
 	"first": func(ctx context.Context, db querier, send func(querier) error) error {
@@ -101,7 +101,7 @@ func TestRandomBatchesAreLikePgx(t *testing.T) {
 	}
 }
 
-// countedConn counts writes. pgx makes one for each round trip.
+// countedConn counts the writes to a connection. pgx makes one write for each round trip.
 type countedConn struct {
 	net.Conn
 	writes atomic.Int64
@@ -117,11 +117,12 @@ type coordinator interface {
 	rm.LockReserver
 }
 
-// countedCoordinator counts the requests for locks, and those that may wait.
+// countedCoordinator counts all lock requests, and separately the lock requests that may wait.
 type countedCoordinator struct {
 	coordinator
 	requests, waits atomic.Int64
-	// reserveFirst makes it seem a node whose registrations would pass the queue.
+	// reserveFirst simulates a node on which registrations would bypass the lock queue, so that rows must be reserved
+	// first.
 	reserveFirst atomic.Bool
 }
 
@@ -170,7 +171,8 @@ func TestBatchRoundTrips(t *testing.T) {
 	}))
 	for _, c := range []struct {
 		statements []string
-		// most includes BEGIN and COMMIT, and the other statements of a place.
+		// most is the maximum number of round trips for each place. It includes BEGIN, COMMIT and the place's other
+		// statements.
 		most map[string]int64
 	}{
 		{batchStatements[:1], map[string]int64{"pool": 3, "first": 3, "later": 9}},
@@ -179,7 +181,7 @@ func TestBatchRoundTrips(t *testing.T) {
 	} {
 		for name, place := range places {
 			var trips, requests int64 = math.MaxInt64, 0
-			for run := 0; run < 4 && trips > c.most[name]; run++ { // the first ones prepare statements
+			for run := 0; run < 4 && trips > c.most[name]; run++ { // the first runs also prepare statements
 				s.reset()
 				require.NoError(t, s.global(func(ctx context.Context) error {
 					conn.writes.Store(0)
@@ -253,7 +255,7 @@ func TestBatchQueuesForItsRows(t *testing.T) {
 					done <- s.global(func(ctx context.Context) error { return place(ctx, s.pool, sendAll(ctx, 3, sql)) })
 				}()
 				require.Eventually(t, func() bool { return s.counted.waits.Load() > 0 }, patience, time.Millisecond)
-				s.ok(s.pool.Exec(ctx, sql, 3, 100)) // the waiting batch must not keep this row from the holder
+				s.ok(s.pool.Exec(ctx, sql, 3, 100)) // the waiting batch must not block the lock holder on this row
 				return errRollBack
 			}), errRollBack, name)
 			require.NoError(t, <-done, name)

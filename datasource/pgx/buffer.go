@@ -21,17 +21,18 @@ import (
 // The values are kept as the server sent them. They are decoded later with the connection's type map, so the connection
 // must stay acquired until the rows are closed.
 type bufferedRows struct {
-	types   *pgtype.Map
-	fields  []pgconn.FieldDescription
-	tag     pgconn.CommandTag
+	types  *pgtype.Map
+	fields []pgconn.FieldDescription
+	tag    pgconn.CommandTag
+	// current is the row that Next has moved to, and remaining holds the rows after it.
 	current [][]byte
 	rest    [][][]byte
 	err     error
 	closed  bool
 }
 
-// buffer reads all rows into memory. The last cmd.Extra columns were added by AT. They are returned in result.Extra,
-// and hidden from the application.
+// bufferResult reads all rows into memory. The last cmd.Extra columns were added by AT. They are returned in
+// result.Extra, and hidden from the application.
 func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 	defer rows.Close()
 	fields := rows.FieldDescriptions()
@@ -165,7 +166,7 @@ func (b *bufferedRows) Values() (values []any, err error) {
 	values = make([]any, len(b.current))
 	for i, raw := range b.current {
 		switch t, known := b.types.TypeForOID(b.fields[i].DataTypeOID); {
-		case raw == nil:
+		case raw == nil: // NULL
 		case known:
 			values[i], err = t.Codec.DecodeValue(b.types, t.OID, b.fields[i].Format, raw)
 			if err != nil {
@@ -180,6 +181,7 @@ func (b *bufferedRows) Values() (values []any, err error) {
 	return values, nil
 }
 
+// closeOnError stores err and closes the rows, unless err is nil. It returns err.
 func (b *bufferedRows) closeOn(err error) error {
 	if err != nil {
 		b.err = err

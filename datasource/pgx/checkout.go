@@ -53,7 +53,7 @@ type checkout struct {
 	// running holds the requests of the latest call that went through the executor.
 	running []exec.Request
 	callOptions
-	// call returns the context of the current call in an explicit transaction. It is nil outside of one.
+	// callContext returns the context of the current call in an explicit transaction. It is nil outside of one.
 	//
 	// The executor begins and ends a transaction with the context that was passed to Begin, as database/sql does. In
 	// pgx, each call has a separate context, including Commit and Rollback, so the driver methods use this context
@@ -118,6 +118,8 @@ func (co *checkout) detach() error {
 	return nil
 }
 
+// ReplicaCheckedAt returns a pointer to the time of the physical connection's last replica check. Without a connection,
+// it points to a zero time.
 func (co *checkout) ReplicaCheckedAt() *time.Time {
 	if co.session == nil {
 		return new(time.Time)
@@ -135,6 +137,7 @@ func (co *checkout) Replaceable() bool {
 // Park implements exec.Pooled. It returns the connection to the pool if it is replaceable, and reports whether it did.
 func (co *checkout) Park() bool { return co.Replaceable() && co.detach() == nil }
 
+// Discard closes the physical connection, so that the pool does not reuse it.
 func (co *checkout) Discard(ctx context.Context) bool {
 	_ = co.conn.Close(ctx) // the socket is closed in any case
 	return true
@@ -146,6 +149,7 @@ func (co *checkout) Unpark(ctx context.Context, xid string) error {
 	return co.acquire(hookContext{ctx, co.hookValues}, xid)
 }
 
+// valuer is the part of context.Context that provides values.
 type valuer interface{ Value(key any) any }
 
 // hookContext combines the deadline and cancellation of one context with the values of another.
@@ -156,8 +160,9 @@ type hookContext struct {
 
 func (c hookContext) Value(key any) any { return c.values.Value(key) }
 
-// textOf returns the SQL of the prepared statement that is named sql, or sql itself if there is no such statement. If
-// ask is true, it also looks the name up on the server, which finds statements that the pool's hooks have prepared.
+// resolvePrepared returns the SQL of the prepared statement that is named sql, or sql itself if there is no such
+// statement. If askServer is true, it also looks the name up on the server, which finds statements that the pool's
+// hooks have prepared.
 func (co *checkout) textOf(ctx context.Context, sql string, ask bool) (string, error) {
 	text, known := co.session.prepared[sql]
 	if known {

@@ -33,7 +33,7 @@ func (c *Conn) Release() {
 	c.tx = nil
 	c.tap = nil
 	c.checkout.exec.Release()
-	_ = c.checkout.exec.Close(c.checkout.detach) // which cannot fail
+	_ = c.checkout.exec.Close(c.checkout.detach) // detach cannot fail
 }
 
 // finish is called when the application is done with a result or a transaction. It releases a transient connection,
@@ -166,6 +166,7 @@ options:
 	return r, err
 }
 
+// execute runs one statement through AT's executor. query is true if the application reads the statement's rows.
 func (c *Conn) execute(ctx context.Context, scope exec.Scope, sql string, args []any, query bool) (exec.Result, error) {
 	r, err := c.request(ctx, sql, args, query)
 	if err != nil {

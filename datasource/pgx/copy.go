@@ -31,6 +31,7 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	case len(columns) == 0:
 		return 0, sqlparse.Refuse("CopyFrom without columns", "name them")
 	}
+
 	quoted := make([]string, len(columns))
 	for i, column := range columns {
 		quoted[i] = pgx.Identifier{column}.Sanitize()
@@ -40,6 +41,7 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	if err != nil {
 		return 0, err
 	}
+
 	co.running = nil
 	co.callOptions = callOptions{}
 	for chunk := range slices.Chunk(rows, maxCopyArgs/len(columns)) {

@@ -27,6 +27,7 @@ func (co *checkout) Query(ctx context.Context, query string, args ...any) ([][]a
 	return pgx.CollectRows(rows, func(pgx.CollectableRow) ([]any, error) { return plainValues(rows, 0) })
 }
 
+// Exec runs a statement, and returns the number of affected rows.
 func (co *checkout) Exec(ctx context.Context, query string, args ...any) (int64, error) {
 	result, err := co.Run(ctx, exec.Command{Statement: dialect.Statement{SQL: query, Args: args}})
 	if err != nil {
@@ -55,7 +56,7 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 	}
 	// Keep the results of a prepared statement in binary format, even if AT has rewritten its SQL.
 	switch {
-	case co.preparedName == "":
+	case co.preparedName == "": // not a prepared statement
 	case co.session.prepared[co.preparedName] == cmd.SQL:
 		cmd.SQL = co.preparedName
 	default:
@@ -74,6 +75,7 @@ type summary struct {
 	tag pgconn.CommandTag
 }
 
+// CheckSyntax lets the server parse a statement without running it.
 func (co *checkout) CheckSyntax(ctx context.Context, query string) error {
 	_, err := co.conn.Prepare(ctx, "", query)
 	return err
@@ -106,6 +108,7 @@ type driverTx func(end func(pgx.Tx, context.Context) error) error
 func (t driverTx) Commit() error   { return t(pgx.Tx.Commit) }
 func (t driverTx) Rollback() error { return t(pgx.Tx.Rollback) }
 
+// startCall makes ctx the context of the current call. See checkout.callContext.
 func (co *checkout) startCall(ctx context.Context) { co.call = func() context.Context { return ctx } }
 
 // current returns the context of the current call in an explicit transaction, or fallback outside of one.
@@ -116,6 +119,7 @@ func (co *checkout) current(fallback context.Context) context.Context {
 	return co.call()
 }
 
+// Pipeline returns a pipeline on the physical connection, or nil if the checkout has no connection.
 func (co *checkout) Pipeline() pipeline.Pipeline {
 	if co.conn == nil {
 		return nil

@@ -69,7 +69,7 @@ func (c *Conn) lend() {
 	xid, _ := c.checkout.exec.BoundXID()
 	pg := c.checkout.conn.PgConn()
 	c.tap.global.Store(xid != "")
-	// While results are being read, the connection is busy, and nobody else can use it.
+	// While results are being read, the connection is busy, so the application cannot use it directly.
 	c.tap.lent.Store(!pg.IsBusy() && !pg.IsClosed())
 }
 
@@ -98,7 +98,7 @@ type tap struct {
 	r io.Reader
 	w io.Writer
 	// lent is set while the application may use the connection directly. used is set if there was traffic during that
-	// time. global is set if the connection is in a global transaction.
+	// time. inGlobalTx is set if the connection is in a global transaction.
 	lent, used, global atomic.Bool
 }
 
@@ -138,6 +138,7 @@ func (t *tap) Write(p []byte) (int, error) {
 	return t.w.Write(p)
 }
 
+// endingVerb matches the verb of a statement that ends a transaction. It does not match ROLLBACK TO SAVEPOINT.
 var endingVerb = regexp.MustCompile(`^(COMMIT|END|ABORT|PREPARE TRANSACTION)\b|^ROLLBACK( WORK| TRANSACTION)?( AND|$)`)
 
 // endsTransaction reports whether a sequence of protocol messages contains a Query or Parse message whose SQL ends the

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 )
 
-// The job queue River asks for the connection's settings before each statement.
+// The job queue River calls Tx.Conn to read the connection's settings before each statement. That must not make the
+// transaction fail.
 func TestLibraryReadsTheConfig(t *testing.T) {
 	s := newShop(t, datasource.Config{}, nil)
 	const enqueue = `WITH jobs AS (SELECT unnest($1::text[]) AS name) INSERT INTO item (name) SELECT name FROM jobs

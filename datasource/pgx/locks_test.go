@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// takers returns the ways to take one of item 1.
+// takers returns four functions that each take one unit of item 1: with a statement or a batch, on the pool or in a
+// transaction.
 func (s *shop) takers() []func(context.Context) error {
 	statement := func(ctx context.Context, db querier) error {
 		return db.QueryRow(ctx, take+" RETURNING id", 1).Scan(new(int))
@@ -25,7 +26,7 @@ func (s *shop) takers() []func(context.Context) error {
 		b.Queue(take, 1)
 		b.Queue("SELECT 1")
 		results := db.SendBatch(ctx, &b)
-		defer results.Close() // sqlc drops this error too
+		defer results.Close() // sqlc's code ignores this error too
 		return errOf(results.Exec())
 	}
 	var all []func(context.Context) error
@@ -37,7 +38,8 @@ func (s *shop) takers() []func(context.Context) error {
 	return all
 }
 
-// The holder of the hot row needs a connection again while all the others wait for it.
+// The transaction that holds the lock on the hot row needs a connection again while all other transactions wait for
+// that lock.
 func TestHotRowOnSmallPool(t *testing.T) {
 	s := newShop(t, datasource.Config{MaxConns: 2}, nil)
 	var running sync.WaitGroup

@@ -91,6 +91,7 @@ func (p *Pool) newConn(ctx context.Context, transient bool) *Conn {
 	return c
 }
 
+// acquire takes a connection from the pool. A transient connection serves one call or transaction; see Conn.transient.
 func (p *Pool) acquire(ctx context.Context, transient bool) (*Conn, error) {
 	c := p.newConn(ctx, transient)
 	if err := c.checkout.acquire(ctx, wrap.XID(ctx)); err != nil {

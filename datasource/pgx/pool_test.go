@@ -216,7 +216,7 @@ func TestDefaultExecModes(t *testing.T) {
 	}
 }
 
-// pgx reads the results of a prepared statement in binary, whatever its mode.
+// pgx reads the results of a prepared statement in binary format in every QueryExecMode, so no digits are lost.
 func TestPreparedStatementReturnsAllDigits(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
 		s := newShop(t, datasource.Config{}, func(c *pgxpool.Config) {
@@ -260,7 +260,7 @@ func TestSettings(t *testing.T) {
 	require.NoError(t, err)
 	for want, cfg := range map[string]datasource.Config{
 		"AT only": {Mode: datasource.XA}, "XA": {AlsoXA: true}, "Driver": {Driver: "mysql"}, "negative": {MaxConns: -1},
-		id: {}, // the pool has registered it
+		id: {}, // the shop's pool has already registered this resource
 	} {
 		cfg.DSN = dsn
 		assert.ErrorContains(t, errOf(qiaopgx.Open(ctx, s.client.RM(), cfg)), want)

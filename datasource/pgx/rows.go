@@ -47,6 +47,7 @@ func (r *connRows) Values() ([]any, error) {
 	return values, r.closeOn(err)
 }
 
+// closeOnError closes the rows if err is not nil. It returns err.
 func (r *connRows) closeOn(err error) error {
 	if err != nil {
 		r.Close()
@@ -61,6 +62,7 @@ func (r *connRows) Conn() *pgx.Conn {
 	return r.Rows.Conn()
 }
 
+// rowScanner returns the only destination of a Scan if it is a pgx.RowScanner, and nil otherwise.
 func rowScanner(dest []any) (scanner pgx.RowScanner) {
 	if len(dest) == 1 {
 		scanner, _ = dest[0].(pgx.RowScanner)
@@ -68,6 +70,7 @@ func rowScanner(dest []any) (scanner pgx.RowScanner) {
 	return scanner
 }
 
+// scanFunc adapts a function to pgx.RowScanner.
 type scanFunc func() error
 
 func (f scanFunc) ScanRow(pgx.Rows) error { return f() }
@@ -80,6 +83,7 @@ func failedRows(err error) (pgx.Rows, error) { return &bufferedRows{err: err, cl
 // too.
 func firstRow(rows pgx.Rows, _ error) pgx.Row { return row{rows} }
 
+// singleRow implements pgx.Row. It scans the first of the rows, and then closes them.
 type row struct{ rows pgx.Rows }
 
 func (r row) Scan(dest ...any) error {

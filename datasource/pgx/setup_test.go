@@ -34,20 +34,20 @@ var errRollBack = errors.New("roll back")
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// querier is what pools, connections and transactions have in common.
+// querier holds the methods that pools, connections and transactions have in common.
 type querier interface {
 	shopdb.DBTX
 	Begin(context.Context) (pgx.Tx, error)
 }
 
-// shop has the items 1 to 3.
+// shop is a test database with the items 1 to 3, together with a Qiao pool and a plain pgx pool on it.
 type shop struct {
 	*testing.T
 	client  *client.Client
 	pool    *qiaopgx.Pool
 	plain   *pgxpool.Pool
 	counted countedCoordinator
-	// tables are compared along with the items, and refill resets them.
+	// tables lists further tables whose contents are compared along with the items. refill is the SQL that resets them.
 	tables []string
 	refill string
 }
@@ -120,8 +120,9 @@ func (s *shop) global(work func(context.Context) error) error {
 	return s.client.TM().Run(s.Context(), tm.Options{Name: "test"}, work)
 }
 
-// likePgx checks that work sees and leaves the same as on pgxpool, locally and in a global transaction, and that a global
-// rollback undoes it. work passes what it sees to see.
+// likePgx checks that work gets the same results and leaves the same data as on a plain pgxpool, both outside and
+// inside a global transaction. It also checks that a global rollback undoes the work. work reports its results by
+// calling see.
 func (s *shop) likePgx(name string, work func(ctx context.Context, db querier, see func(...any))) {
 	s.Helper()
 	run := func(ctx context.Context, db querier) (seen []any) {

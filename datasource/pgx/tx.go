@@ -58,6 +58,7 @@ func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	return t, err
 }
 
+// begin begins a local transaction through AT's executor, and makes it the connection's open transaction.
 func (c *Conn) begin(ctx context.Context, o exec.TxOptions) (pgx.Tx, error) {
 	if c.tx != nil {
 		return nil, wrap.ErrWithin
@@ -85,6 +86,7 @@ type tx struct {
 	ended      bool
 }
 
+// closed reports whether this transaction, or the outermost transaction around it, has ended.
 func (t *tx) closed() bool { return t.ended || t.conn.tx == nil || t.conn.tx.inner != t.inner }
 
 func (t *tx) Begin(ctx context.Context) (pgx.Tx, error) {
@@ -117,8 +119,8 @@ func (t *tx) Rollback(ctx context.Context) error {
 	return t.end(ctx, "rollback to savepoint ", t.inner.Rollback)
 }
 
-// end commits or rolls back. For a nested transaction it runs the SQL prefix nested with the savepoint's name. For the
-// outermost transaction it calls outermost.
+// end commits or rolls back. For a nested transaction, it runs savepointCommand followed by the savepoint's name. For
+// the outermost transaction, it calls endOutermost.
 func (t *tx) end(ctx context.Context, nested string, outermost func() error) (err error) {
 	if t.closed() {
 		return pgx.ErrTxClosed

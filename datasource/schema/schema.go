@@ -252,7 +252,7 @@ func (t *Table) IsKey(column string) bool {
 func (t *Table) IsUnique(column string) bool {
 	for _, key := range t.Unique {
 		for _, u := range key.Columns {
-			if strings.EqualFold(u.Name+u.Folds, column) {
+			if strings.EqualFold(u.Name+u.Folds, column) { // at most one of Name and Folds is set
 				return true
 			}
 		}

@@ -113,7 +113,7 @@ func (w *walker) comparison(p span) []Condition {
 	return []Condition{{Other: w.namesIn(p)}}
 }
 
-// exceeds describes the comparison "high >= low".
+// atLeast describes the comparison "high >= low".
 func (w *walker) exceeds(high, low span) (c Condition) {
 	sums := w.isArithmetic(high) && w.isArithmetic(low)
 	for _, t := range append(w.terms(high, false), w.terms(low, true)...) {

@@ -124,6 +124,7 @@ func ProceduralOf(body string) Procedural {
 	return p
 }
 
+// quotedQuery matches the start of a query inside an ordinary or dollar-quoted string literal.
 var selectWord = regexp.MustCompile(`(?i)['$]\s*(SELECT|WITH)\b`)
 
 // writesAt reports whether token i of a function's body may begin a statement that changes rows.

@@ -23,6 +23,7 @@ func (w *walker) insert() (err error) {
 	if w.writesInside() {
 		return Refuse("a WITH clause that writes", RemedyReadFirst)
 	}
+
 	found, _ := w.sections(w.at)
 	w.st.Listed = w.listed(found[sectionReturning])
 	if w.wrapped {
@@ -180,7 +181,7 @@ func (w *walker) values() error {
 				break
 			}
 		}
-		w.at++ // the closing parenthesis, where skip stopped
+		w.at++ // the closing parenthesis, where skipTo stopped
 		w.st.Rows = append(w.st.Rows, row)
 		if !w.acceptPunct(',') {
 			return nil
@@ -209,7 +210,7 @@ func (w *walker) update() error {
 			head = i
 		}
 	}
-	if others.empty() && others.from > head {
+	if others.empty() && others.from > head { // FROM is present, but no table follows it
 		w.at = others.from
 		return w.unexpected("a table")
 	}
@@ -219,7 +220,7 @@ func (w *walker) update() error {
 	return w.chosen(found, others)
 }
 
-// assignments parses the assignments of a SET clause, which ends before token head.
+// parseAssignments parses the assignments of a SET clause, which ends before token end.
 func (w *walker) assignments(head int) error {
 	for w.at < head {
 		if err := w.assignment(head); err != nil {
@@ -235,8 +236,8 @@ func (w *walker) assignments(head int) error {
 	return nil
 }
 
-// assignment parses "column = value" or "(a, b) = value", and stops at token head at the latest. The column may have
-// subscripts or fields.
+// parseAssignment parses "column = value" or "(a, b) = value", and stops at token end at the latest. The column may
+// have subscripts or fields.
 func (w *walker) assignment(head int) error {
 	if w.punct(w.at, '(') {
 		columns, err := w.targets()
@@ -260,7 +261,7 @@ func (w *walker) assignment(head int) error {
 	return w.assigned(head)
 }
 
-// assigned parses the right side of an assignment into Statement.SetTo, and stops at token head at the latest.
+// parseAssignedValue parses the right side of an assignment into Statement.SetTo, and stops at token end at the latest.
 func (w *walker) assigned(head int) error {
 	from := w.at
 	for w.at < head && !(w.tokens[w.at].depth == 0 && w.punct(w.at, ',')) {
@@ -311,8 +312,8 @@ func (w *walker) delete() error {
 	return w.chosen(found, others)
 }
 
-// chosen parses the clauses that select the statement's rows (WHERE, ORDER BY and LIMIT), and RETURNING. others holds
-// any additional tables, from UPDATE … FROM or DELETE … USING.
+// parseRowClauses parses the clauses that select the statement's rows (WHERE, ORDER BY and LIMIT), and RETURNING.
+// otherTables holds any additional tables, from UPDATE … FROM or DELETE … USING.
 func (w *walker) chosen(found [sectionCount]span, others span) error {
 	for _, which := range []section{sectionWhere, sectionOrder, sectionLimit} {
 		if clause := found[which]; clause.from > 0 && clause.empty() {
@@ -341,9 +342,9 @@ func (w *walker) chosen(found [sectionCount]span, others span) error {
 	return w.returned(found, w.supportsReturning)
 }
 
-// join fills in Statement.Joined with the WITH clause and the additional tables, so that AT can query the statement's
-// rows. The parameter again is true if the WHERE clause is repeatable and there is no LIMIT. join refuses the statement
-// unless all of its parts are repeatable.
+// fillJoined fills in Statement.Joined with the WITH clause and the additional tables, so that AT can query the
+// statement's rows. The parameter repeatable is true if the WHERE clause is repeatable and there is no LIMIT.
+// fillJoined refuses the statement unless all of its parts are repeatable.
 func (w *walker) join(others span, again bool) error {
 	for _, part := range []span{{0, w.verb}, others} {
 		same, err := w.repeatable(w, part)
@@ -368,8 +369,8 @@ func (w *walker) join(others span, again bool) error {
 	return nil
 }
 
-// returned parses the RETURNING clause. If there is none and add is true, it sets Statement.Head to the statement with
-// RETURNING appended, so that AT can get the changed rows from the result.
+// parseReturning parses the RETURNING clause. If there is none and addIfMissing is true, it sets Statement.Head to the
+// statement with RETURNING appended, so that AT can get the changed rows from the result.
 func (w *walker) returned(found [sectionCount]span, add bool) error {
 	clause := found[sectionReturning]
 	last := len(w.tokens) - 1

@@ -87,6 +87,7 @@ func (s *source) bytewise(i int) string {
 	var b strings.Builder
 	for rest := text; rest != ""; {
 		n := s.mode.width(rest)
+		// The parser would take the second byte for the token's closing quote, or for an escape, unless it is doubled.
 		doubled := n == 2 && (rest[1] == text[0] || escapes && rest[1] == '\\')
 		if escapes && rest[0] == '\\' {
 			n = 2

@@ -18,8 +18,8 @@ func TestSplitInEachCharacterSet(t *testing.T) {
 	}{
 		{"gbk", "\x81\\", 2}, {"gb18030", "\x81\x30\x81\x30\xfe\\", 2}, {"big5", "\xb3\\", 2}, {"sjis", "\x95\\", 2}, {"cp932", "\xfa\\", 2},
 		{"utf8mb4", "丁\\", 1}, {"big5", "\x81\\", 1}, {"sjis", "\xb3\\", 1},
-		{"gbk", "\x81\x81\\", 1}, // the character has ended
-		{"gbk", "\\\x81\\", 1},   // the first backslash has taken half of it
+		{"gbk", "\x81\x81\\", 1}, // the two bytes are a complete character, so the backslash is an escape
+		{"gbk", "\\\x81\\", 1},   // the first backslash escapes the lead byte, so the second backslash is an escape too
 		{"ANSI_QUOTES,gbk", "\x81", 2},
 	} {
 		texts, err := sqlparse.Split(schema.MySQL, sqlparse.ModeOf(c.session), "SELECT '"+c.literal+"'; COMMIT -- '")

@@ -22,8 +22,8 @@ var (
 	nestedCases = flag.Int("nested-cases", 2000, "how many nested statements are compared with PostgreSQL's plans")
 )
 
-// nestedGrammar generates statements of PostgreSQL. The first choice of each rule ends the recursion. Every query has
-// the single column id.
+// nestedGrammar is a grammar for generating random PostgreSQL statements. The first alternative of each rule ends the
+// recursion. Every generated query has the single column id.
 var nestedGrammar = map[string][]string{
 	"top":  {"<body>", "<with> <body>", "<with> <body>", "<with> <write>", "(<with> <read>)", "<with> <merge>", "<merge>"},
 	"with": {"WITH <cte>", "WITH <cte>, <cte>", "with recursive <recursive>", "WITH RECURSIVE <cte>, <recursive>", "WITH RECURSIVE <recursive>, <cte>"},
@@ -105,7 +105,8 @@ func plannedWrites(db *sql.DB, text string) (tables []string, err error) {
 	return tables, rows.Err()
 }
 
-// Every read is accepted, and a write is either refused or has the tables of the server's own plan.
+// Parse must accept every generated read. For a generated write, it must either refuse the statement or find the same
+// written tables as the server's query plan.
 func TestWrittenTablesAreThoseOfThePlan(t *testing.T) {
 	db, err := sql.Open("pgx", testenv.PostgreSQL(t))
 	require.NoError(t, err)
@@ -119,7 +120,7 @@ func TestWrittenTablesAreThoseOfThePlan(t *testing.T) {
 		text := expand(random, "<top>", 3+random.IntN(5))
 		planned, err := plannedWrites(db, text)
 		if err != nil {
-			continue // such as a write below the top level
+			continue // The server rejects the statement, for example because it has a write below the top level.
 		}
 		require.Equal(t, planned != nil, sqlparse.Writes(schema.PostgreSQL, text), text)
 		st, err := sqlparse.Parse(schema.PostgreSQL, text)

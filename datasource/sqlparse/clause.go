@@ -25,12 +25,12 @@ type span struct{ from, to int }
 
 func (p span) empty() bool { return p.from >= p.to }
 
-// sections finds the top-level clauses at or after token from. A clause's span excludes its keywords, except for the
-// locking clause, which is kept whole. head is the index at which the first clause begins, or the number of tokens if
-// there is no clause.
+// findClauses finds the top-level clauses at or after token from. A clause's span excludes its keywords, except for the
+// locking clause, which is kept whole. firstClause is the index at which the first clause begins, or the number of
+// tokens if there is no clause.
 func (s *source) sections(from int) (found [sectionCount]span, head int) {
 	head = len(s.tokens)
-	current := sectionCount
+	current := sectionCount // no clause has begun yet
 	for i := from; i < len(s.tokens); i++ {
 		which, width := s.sectionAt(i)
 		if width == 0 {
@@ -76,7 +76,7 @@ func (s *source) exprWith(p span, added map[int]string) Expr {
 	}
 	var e Expr
 	var b strings.Builder
-	done := s.tokens[p.from].start
+	done := s.tokens[p.from].start // the text before this offset has been handled
 	for i := p.from; i < p.to; i++ {
 		t := s.tokens[i]
 		if text := added[i]; text != "" {
@@ -133,6 +133,7 @@ func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) s
 			i++
 		}
 		for j := range row {
+			// In a SET clause, skip "column =".
 			for depth == 0 && i < len(s.tokens) && !s.punct(i-1, '=') {
 				i++
 			}
@@ -205,7 +206,7 @@ func (s *source) asChanged(p span) Expr {
 		case s.punct(i, ')') && len(levels) > 1:
 			added[i] = last.end()
 			levels = levels[:len(levels)-1]
-		case len(levels) == 1:
+		case len(levels) == 1: // The token is not inside a subquery.
 		case s.word(i, "LOCK", "IN"), s.word(i, "FOR", "UPDATE"), s.word(i, "FOR", "SHARE"):
 			last.unlocked = false
 		case s.word(i, "UNION"), s.word(i, "EXCEPT"), s.word(i, "INTERSECT"):
@@ -230,11 +231,12 @@ func (s *source) asChanged(p span) Expr {
 	return s.exprWith(p, added)
 }
 
-// rows fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter again is true if
-// the WHERE clause selects the same rows when it runs again.
+// fillRowClauses fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter
+// repeatable is true if the WHERE clause selects the same rows when it runs again.
 //
-// A separate image query could find different rows if again is false, or if there is a LIMIT, under which rows can tie.
-// In those cases the statement is also split, into Head and Tail for a SELECT, and into Before and After for a write.
+// A separate image query could find different rows if repeatable is false, or if there is a LIMIT, under which rows can
+// tie. In those cases the statement is also split, into Head and Tail for a SELECT, and into Before and After for a
+// write.
 func (s *source) rows(st *Statement, found [sectionCount]span, again bool) {
 	st.Where = s.asChanged(found[sectionWhere])
 	limited := !found[sectionLimit].empty()

@@ -73,6 +73,7 @@ func (s *source) lowerName(i int) string {
 	return strings.ToLower(name)
 }
 
+// findColumnUse computes the columnUse of the statement. blocks lists its SELECTs that read tables.
 func (s *source) findColumnUse(blocks []block) columnUse {
 	u := columnUse{names: map[string]bool{}, selected: map[string]bool{}, wholeRows: map[string]bool{}}
 	for i := range s.tokens {
@@ -125,13 +126,14 @@ func (s *source) assignmentsAfter(keyword int) (all []assignment) {
 	return all
 }
 
+// assignmentOf analyses the assignment of the expression value to column.
 func (w *walker) assignmentOf(column string, value span) assignment {
 	a := assignment{column: column}
 	if column == "" || value.from >= value.to {
 		return a
 	}
 	if w.anyWord(value.from, " NOW CURRENT_TIMESTAMP CLOCK_TIMESTAMP UTC_TIMESTAMP ") {
-		a.buildsOn = []string{""}
+		a.buildsOn = []string{""} // a value from the clock counts as relative; see IsRelative
 	}
 	if list, ok := w.argumentsOf(value, "COALESCE"); ok {
 		if args := w.splitAt(list, ','); len(args) == 2 && args[1].to-args[1].from == 1 && w.lowerName(args[1].from) == column {
@@ -162,7 +164,7 @@ func (s *source) isBase(part, expression span) bool {
 	switch function := part.from - 2; {
 	case part == expression, isOperator(part.from - 1), isOperator(part.to), s.word(part.from-1, "NOT"):
 		return true
-	case s.punct(part.to, ':') && s.punct(part.to+1, ':'):
+	case s.punct(part.to, ':') && s.punct(part.to+1, ':'): // part::type
 		return s.isBase(span{part.from, part.to + 3}, expression)
 	case function < expression.from:
 		return false

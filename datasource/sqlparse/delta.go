@@ -14,7 +14,7 @@ type Delta struct {
 	Amount Value
 }
 
-// deltas returns the assignments of an UPDATE that have the form of a Delta. The SET clause ends before token head.
+// deltas returns the assignments of an UPDATE that have the form of a Delta. The SET clause ends before token setEnd.
 func (w *walker) deltas(head int) (all []Delta) {
 	set := 0
 	for set < head && !(w.word(set, "SET") && w.tokens[set].depth == 0) {
@@ -109,6 +109,8 @@ func (w *walker) terms(p span, minus bool) (all []term) {
 	return append(all, w.terms(span{from, p.to}, sign)...)
 }
 
+// endsOperand reports whether token i can be the last token of an operand. A + or - after it is then a binary operator,
+// not a sign.
 func (w *walker) endsOperand(i int) bool { return w.tokens[i].kind != tokenPunct || w.punct(i, ')') }
 
 // isArithmetic reports whether a span can be split at + and -, because it has no top-level operator with a lower

@@ -44,7 +44,7 @@ func TestDeltas(t *testing.T) {
 	}
 }
 
-// usesOfN shows how conditions depend on the column n.
+// usesOfN describes how the conditions depend on the column n, with the words "lower", "upper" and "other".
 func usesOfN(all []sqlparse.Condition) string {
 	var uses []string
 	for _, c := range all {

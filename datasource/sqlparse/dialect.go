@@ -104,7 +104,7 @@ func refusing(reason, remedy string) rule {
 }
 
 // temporaryTable returns a rule that accepts CREATE TEMPORARY TABLE, because such a table belongs to the session. The
-// rule passes any other statement to other.
+// rule passes any other statement to fallback.
 func temporaryTable(other rule) rule {
 	return func(w *walker) error {
 		at := 1

@@ -15,8 +15,8 @@ type Equality struct {
 	Values []Value
 }
 
-// maxNesting limits the depth of parentheses that readEqualities and unwrapped look into, because each level costs
-// another pass over the tokens.
+// maxNesting limits the depth of parentheses that readEqualities and withoutParentheses look into, because each level
+// costs another pass over the tokens.
 const maxNesting = 32
 
 // readEqualities finds the conjuncts of a condition that are an Equality or a KeyList, and adds them to the statement.
@@ -81,7 +81,7 @@ func (w *walker) unwrapped(p span) span {
 	for p.to-p.from > 2 && w.punct(p.from, '(') && w.tokens[p.from].depth <= maxNesting {
 		for i := p.from + 1; i < p.to-1; i++ {
 			if w.tokens[i].depth == w.tokens[p.from].depth {
-				return p
+				return p // the first parenthesis closes early, as in (a) + (b)
 			}
 		}
 		p = span{p.from + 1, p.to - 1}

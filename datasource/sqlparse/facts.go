@@ -96,6 +96,7 @@ func (s *source) subqueryAt(i int, kind Kind) bool {
 	return s.inTable && s.word(i, "IN") && !s.punct(i+1, '(')
 }
 
+// changesSessionAt reports whether token i assigns a user variable, or makes a query create a temporary table.
 func (s *source) changesSessionAt(i int, kind Kind) bool {
 	if s.userVariables {
 		return s.punct(i, ':') && s.punct(i+1, '=') || s.word(i, "INTO") && s.punct(i+1, '@')

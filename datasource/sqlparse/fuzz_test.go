@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Whatever the text, Parse gives a statement that the caller can work with
-// without further checks, or one of its two errors.
+// For any text, Parse must return either a statement that the caller can use without further checks, or one of the
+// errors ErrSyntax and ErrUnsupported.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"UPDATE `t` AS x SET a = ?, b = '?' WHERE x.a = ? AND b IN (?, \"?\") ORDER BY id LIMIT ?",
@@ -52,7 +52,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// Each statement of a text is one, and has all of its words.
+// Each part that Split returns must be exactly one complete statement, so splitting the part again must not change it.
 func FuzzSplit(f *testing.F) {
 	for _, seed := range []string{"SELECT ';' /* ; */; -- ;\n;UPDATE t SET a = \"x;\"; ", "SELECT 'C:\\'; DELETE FROM t", "a;;b", "--#", "DO $$;$$; SELECT 1"} {
 		f.Add(seed)
@@ -117,7 +117,8 @@ func checkUsable(t *testing.T, d schema.Dialect, st *sqlparse.Statement) {
 	assert.Equal(t, len(st.Where.Params), again.Params)
 }
 
-// checkJoined asks for the rows of a statement as its image query does.
+// checkJoined builds a query from the clauses of a joined statement, as AT does for the image query. It checks that the
+// query parses as a read with the expected number of arguments.
 func checkJoined(t *testing.T, d schema.Dialect, st *sqlparse.Statement) {
 	t.Helper()
 	text := "SELECT 1 FROM " + st.Joined.From.SQL
@@ -130,15 +131,15 @@ func checkJoined(t *testing.T, d schema.Dialect, st *sqlparse.Statement) {
 	}
 	query, err := parse(d, text)
 	if errors.Is(err, sqlparse.ErrUnsupported) {
-		return // nobody parses it in earnest: a table may be called "update" there
+		return // AT never parses this query, so a refusal is harmless. It may be caused by a table named "update".
 	}
 	require.NoError(t, err, text)
 	require.Equal(t, sqlparse.Read, query.Kind, text)
 	require.Equal(t, params, query.Params, text)
 }
 
-// checkExtended puts a column into the statement's list of result columns: what
-// comes out is the same statement, with results.
+// checkExtended adds a result column between st.Head and st.Tail. The new text must parse as the same statement, except
+// that it now returns rows.
 func checkExtended(t *testing.T, st *sqlparse.Statement) {
 	t.Helper()
 	text := st.Head + "x.y" + st.Tail

@@ -16,9 +16,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A query with the parsed clauses must read exactly the rows that the
-// statement then changes. Each statement sets hit to 1 in the rows it means;
-// the rows have ids 1 to 12.
+// imageCase is a statement for checking that a query built from the parsed clauses reads exactly the rows that the
+// statement then changes. Each statement sets the column hit to 1 in the rows that it matches. The table's rows have
+// the ids 1 to 12.
 type imageCase struct {
 	sql  string
 	args []any
@@ -127,9 +127,9 @@ func ids(t *testing.T, db *sql.DB, query string, args ...any) []int {
 	return all
 }
 
-// FOR UPDATE of MySQL does not reach into subqueries: they would be read from the
-// transaction's snapshot, while the statement reads what others have committed since.
-// The WHERE for the image reads them as the statement does.
+// MySQL's FOR UPDATE does not apply to subqueries. In an image query they would read the transaction's snapshot, while
+// in the statement they read the latest committed rows. The parsed WHERE clause must make its subqueries read the same
+// rows as they do in the statement.
 func TestMySQLSubqueriesReadRowsAsTheyAre(t *testing.T) {
 	for _, server := range testenv.MySQLServers() {
 		t.Run(server.Name, func(t *testing.T) { testSubqueries(t, openDB(t, "mysql", server.Database(t))) })

@@ -11,6 +11,7 @@ type KeyList struct {
 	Array Value
 }
 
+// keyList parses the conjunct p as a KeyList. ok is false if the conjunct has another form.
 func (w *walker) keyList(p span) (l KeyList, ok bool) {
 	at := p.from
 	for at < p.to && (w.tokens[at].depth != w.tokens[p.from].depth || !w.word(at, "IN") && !w.punct(at, '=')) {
@@ -36,6 +37,7 @@ func (w *walker) keyList(p span) (l KeyList, ok bool) {
 	return w.withRows(l, []span{right})
 }
 
+// withArray completes l from the operand of ANY. The elements of ARRAY[…] become Rows, and a constant becomes Array.
 func (w *walker) withArray(l KeyList, array span) (_ KeyList, ok bool) {
 	if w.word(array.from, "ARRAY") {
 		return w.withRows(l, w.items(w.enclosed(span{array.from + 1, array.to}, '[', ']')))
@@ -44,6 +46,7 @@ func (w *walker) withArray(l KeyList, array span) (_ KeyList, ok bool) {
 	return l, ok && len(l.Columns) == 1
 }
 
+// withRows completes l from a list of tuples. It returns false unless each tuple has one constant for each column.
 func (w *walker) withRows(l KeyList, rows []span) (KeyList, bool) {
 	for _, row := range rows {
 		var values []Value

@@ -27,7 +27,7 @@ func (w walker) listed(returning span) *Listed {
 			w.skip(1, ',')
 			row = append(row, w.value(w.uncast(span{from, w.at})))
 		}
-		w.at++ // the closing parenthesis, where skip stopped
+		w.at++ // the closing parenthesis, where skipTo stopped
 		l.Rows = append(l.Rows, row)
 	}
 	switch {

@@ -51,6 +51,7 @@ func Operands(sql string) map[int]bool {
 	return operands
 }
 
+// isOperand reports whether an arithmetic operator is next to token i, ignoring any parentheses around the token.
 func (s *source) isOperand(i int) bool {
 	before, after := i-1, i+1
 	for s.punct(before, '(') {
@@ -79,6 +80,7 @@ func (s *source) mayKeepState() bool {
 	return false
 }
 
+// isStatefulCall reports whether token i, which precedes a parenthesis, names a function that is not in statelessCalls.
 func (s *source) isStatefulCall(i int) bool {
 	_, named := s.name(i)
 	return named && !s.listsColumns(i) && !s.isOneOf(i, statelessCalls)

@@ -52,11 +52,12 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	if len(src.names) > 0 {
 		st.Names = make([]string, src.params)
 		for name, number := range src.names {
-			if _, err := strconv.Atoi(name[1:]); err != nil {
+			if _, err := strconv.Atoi(name[1:]); err != nil { // a number, as in $1, does not count as a name
 				st.Names[number-1] = name[1:]
 			}
 		}
 	}
+
 	if err := grammar(src, st); err != nil {
 		return wrapRefused(rules, sql, err)
 	}
@@ -67,6 +68,7 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 			st.Wrapped = wrapped.Wrapped
 		}
 	}
+
 	switch {
 	case st.Kind == Read || st.Kind == Local:
 	case st.Table == "":

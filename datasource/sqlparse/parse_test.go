@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse/tidb"
 )
 
-// parse parses each dialect's statements as package at does.
+// parse parses a statement with the parser that package at uses for the dialect.
 func parse(d schema.Dialect, sql string) (*sqlparse.Statement, error) {
 	if d == schema.MySQL {
 		return tidb.Parser{}.Parse(sql, 0)
@@ -22,15 +22,15 @@ func parse(d schema.Dialect, sql string) (*sqlparse.Statement, error) {
 	return sqlparse.Parse(d, sql)
 }
 
-// The transcripts show what becomes of each statement. After a wanted change:
-// go test ./datasource/sqlparse -rewrite, and read the difference.
+// The transcripts in testdata record the result of parsing each statement. After an intended change, update them with
+// "go test ./datasource/sqlparse -rewrite", and review the diff.
 func TestTranscripts(t *testing.T) {
 	for dialect, dir := range map[schema.Dialect]string{
 		schema.MySQL: "testdata/mysql", schema.SQLite: "testdata/sqlite", schema.PostgreSQL: "testdata/postgresql",
 	} {
 		datadriven.Walk(t, dir, func(t *testing.T, path string) {
 			datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-				if d.Cmd == "each" { // a statement a line
+				if d.Cmd == "each" { // the input has one statement on each line
 					var b strings.Builder
 					for _, sql := range strings.Split(d.Input, "\n") {
 						st, err := parse(dialect, sql)
@@ -147,8 +147,7 @@ func TestErrorsCanBeTold(t *testing.T) {
 	assert.ErrorContains(t, err, "unknown dialect")
 }
 
-// A statement may bring as many placeholders as the protocol carries, and its
-// parse must not take their square.
+// A statement may have as many placeholders as the database's protocol allows. Parsing it must not take quadratic time.
 func TestManyNumberedPlaceholders(t *testing.T) {
 	var b strings.Builder
 	for i := range 65535 {
@@ -162,7 +161,7 @@ func TestManyNumberedPlaceholders(t *testing.T) {
 	assert.ErrorIs(t, err, sqlparse.ErrSyntax)
 }
 
-// TestManyPlaceholders is the same for placeholders without numbers.
+// TestManyPlaceholders is like TestManyNumberedPlaceholders, but uses "?" placeholders.
 func TestManyPlaceholders(t *testing.T) {
 	for _, d := range []schema.Dialect{schema.MySQL, schema.SQLite} {
 		const rows = 65535 / 3
@@ -176,8 +175,7 @@ func TestManyPlaceholders(t *testing.T) {
 	}
 }
 
-// A comment of PostgreSQL ends with a carriage return too: what comes behind it
-// is the statement's.
+// On PostgreSQL, a carriage return also ends a "--" comment. The text after it belongs to the statement.
 func TestACarriageReturnEndsAComment(t *testing.T) {
 	st, err := parse(schema.PostgreSQL, "UPDATE t SET a = 1 -- all\rWHERE b = 2")
 	assert.NoError(t, err)

@@ -92,7 +92,7 @@ var continuedString = regexp.MustCompile(`^(?:[ \t\f\v]*(?:--[^\r\n]*)?[\r\n])+[
 // scans an ordinary word.
 func postgresString(s *scanner) error {
 	start := s.at
-	letter := s.sql[s.at] | ' '
+	letter := s.sql[s.at] | ' ' // in lower case
 	rest := s.sql[s.at+1:]
 	switch {
 	case letter == 'u' && (strings.HasPrefix(rest, `&'`) || strings.HasPrefix(rest, `&"`)):
@@ -126,7 +126,7 @@ func postgresDollar(s *scanner) error {
 	closes := width < len(rest) && rest[width] == '$'
 	if width > 0 && isDigit(tag[0]) {
 		if closes {
-			tag = ""
+			tag = "" // "$1$" is neither a placeholder nor a quote, so make addPlaceholder fail
 		}
 		s.at += 1 + width
 		return s.numbered(start, tag)
@@ -152,6 +152,7 @@ var postgresVolatile = map[string]bool{
 	"random_normal": true,
 }
 
+// postgresRepeatable implements dialect.repeatable for PostgreSQL. It refuses a WHERE clause that is not repeatable.
 func postgresRepeatable(w *walker, where span) (bool, error) {
 	if !where.empty() && w.word(where.from, "CURRENT", "OF") {
 		return false, Refuse("WHERE CURRENT OF a cursor", "name the row by its primary key")
@@ -167,6 +168,7 @@ func postgresRepeatable(w *walker, where span) (bool, error) {
 	return true, nil
 }
 
+// postgresExplain is the rule for EXPLAIN. It refuses the option ANALYZE.
 func postgresExplain(w *walker) error {
 	w.at++
 	options := w.parenthesized()

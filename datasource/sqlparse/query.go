@@ -46,6 +46,8 @@ func (w *walker) locksAt(i int) bool {
 	return w.word(i, "FOR", "UPDATE") || w.word(i, "FOR", "NO", "KEY", "UPDATE")
 }
 
+// parseSelectForUpdate parses a SELECT whose top-level locking clause locks rows for writing. If the SELECT locks no
+// table's rows, it gets the kind Read.
 func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	w.st.Kind = SelectForUpdate
 	lock, from := found[sectionLock], w.from()
@@ -67,6 +69,7 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	if w.word(from-1, "SELECT") {
 		return Refuse("a SELECT … FOR UPDATE without columns", "select the primary key")
 	}
+
 	w.at = from + 1
 	if w.at == lock.from {
 		return w.unexpected("a table")
@@ -86,6 +89,7 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	} else {
 		w.st.Joined = &Joined{Tables: tables}
 	}
+
 	if w.supportsReturning || !single { // the statement itself will return the keys of the locked rows
 		w.widen(w.st, found)
 	} else if err := w.chosen(found, span{}); err != nil {
@@ -112,6 +116,7 @@ func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
 		case w.punct(w.at, '(') && (len(named) == 0 || !w.queryNext(w.at+1)):
 			return nil, false, Refuse("a derived table", "name the table itself, or the locked tables with FOR UPDATE OF")
 		case w.punct(w.at, '('), w.punct(w.at+1, '('), slices.Contains(w.made, name):
+			// A subquery, a function call or a query of the WITH clause is not a table.
 		default:
 			one := walker{source: w.source, st: &Statement{Kind: SelectForUpdate}, at: w.at}
 			if err := one.table(); err != nil {
@@ -146,7 +151,7 @@ func (w *walker) named(lock span) (names []string) {
 
 // leaveOut sets Statement.Rewritten to the query without its locking clause, for SQLite, which has no FOR UPDATE.
 func (w *walker) leaveOut(lock span) error {
-	w.at = lock.from + 2
+	w.at = lock.from + 2 // after FOR UPDATE
 	_ = w.accept("NOWAIT") || w.accept("SKIP", "LOCKED")
 	if w.at < lock.to {
 		return w.unexpected("the end of the statement")

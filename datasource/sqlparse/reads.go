@@ -106,6 +106,8 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		r.Lock = src.textOf(lock.from, lock.to)
 	}
 	r.Nested = !slices.ContainsFunc(r.blocks, func(b block) bool { return src.tokens[b.whole.from].depth == 0 })
+
+	// Render the queries with the locking clauses that were added to subqueries, and then without them.
 	refusal := r.Refusal
 	r.Text, r.Selects = r.render(lock)
 	r.PlainText = r.Text
@@ -121,7 +123,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 	return &r.Reads, nil
 }
 
-// render returns the values for Reads.Text and Reads.Selects, with the locking clauses of r.added inserted.
+// render returns the values for Reads.Text and Reads.Selects, with r.addedLocks inserted.
 func (r *readFinder) render(lock span) (text string, selects []Select) {
 	if !r.writes {
 		text = r.without(span{0, len(r.tokens)}, lock)
@@ -147,10 +149,10 @@ type readFinder struct {
 
 // block is one SELECT that reads tables: the main query or a subquery.
 type block struct {
-	// whole covers the entire SELECT, and matching covers its FROM and WHERE clauses.
+	// whole covers the entire SELECT, and fromAndWhere covers its FROM and WHERE clauses.
 	whole, matching span
 	tables          []*Statement
-	// items is the number of tables, functions and subqueries in FROM.
+	// itemCount is the number of tables, functions and subqueries in FROM.
 	items int
 	// folds is set if a result row may depend on several rows of a table, as with aggregates or DISTINCT.
 	folds bool
@@ -176,6 +178,8 @@ func (s *source) rest(i int) span {
 	return span{i, end}
 }
 
+// findBlocks fills in r.blocks and r.ctes. It records a refusal for constructs whose rows AT cannot find, such as
+// UNION.
 func (r *readFinder) findBlocks() {
 	r.ctes = map[string][]span{}
 	for i := range r.tokens {
@@ -235,6 +239,7 @@ func (r *readFinder) refuseJoin(change span) {
 	}
 }
 
+// isCTE reports whether token i names a query of a WITH clause that is in scope there.
 func (r *readFinder) isCTE(i int) bool {
 	name, _ := r.name(i)
 	return !r.punct(i+1, '.') && slices.ContainsFunc(r.ctes[name], func(scope span) bool { return scope.from <= i && i < scope.to })
@@ -297,6 +302,8 @@ func (r *readFinder) addItems(b *block, list span) {
 			}
 			b.tables = append(b.tables, w.st)
 		}
+
+		// Skip to the comma or JOIN before the next item.
 		for ; w.at < list.to; w.at++ {
 			joins := w.punct(w.at, ',') || w.anyWord(w.at, " JOIN STRAIGHT_JOIN ") && !w.word(w.at-1, "FOR")
 			if joins && w.tokens[w.at].depth == w.tokens[list.from].depth {
@@ -337,7 +344,7 @@ func (s *source) folds(from int) bool {
 	return false
 }
 
-// without returns the text of p, with the tokens of gap removed and the clauses of r.added inserted. Placeholders and
+// textWithout returns the text of p, with the tokens of gap removed and r.addedLocks inserted. Placeholders and
 // comments stay unchanged.
 func (r *readFinder) without(p, gap span) string {
 	var b strings.Builder

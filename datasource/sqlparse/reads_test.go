@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Parse leaves most of a query to the server, so ReadsOf gets malformed ones too.
+// Parse leaves most of a query's syntax for the server to check, so ReadsOf also receives malformed queries. It must
+// not panic on them.
 func TestReadsOfDamagedStatements(t *testing.T) {
 	for _, text := range []string{
 		"WITH RECURSIVE x ( a ) AS ( SELECT a FROM s . t AS u WHERE a IN ( 1 , 2 ) ) SELECT count ( * ) FROM ( x JOIN ONLY t ON a ) , LATERAL f ( 1 ) WHERE id = 1 FOR SHARE LIMIT 1",

@@ -90,6 +90,7 @@ func (l *valueList) column(name string) int {
 	return len(l.columns) - 1
 }
 
+// text returns the whole INSERT, with a column list and a VALUES clause that are built from l.columns and l.rows.
 func (l *valueList) text() string {
 	var names, rows []string
 	for _, name := range l.columns {
@@ -118,7 +119,7 @@ func (st *Statement) WithAssignment(text, assignment string) (string, bool) {
 	if err != nil {
 		return "", false
 	}
-	end := len(s.tokens)
+	end := len(s.tokens) // the assignment goes before this token: RETURNING, or the end of the statement
 	for i, t := range s.tokens {
 		switch {
 		case i > end && t.kind == tokenParam, s.punct(i, ':') && s.punct(i+1, '='):

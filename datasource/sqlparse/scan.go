@@ -91,6 +91,7 @@ func scan(d *dialect, sql string) (*source, error) {
 	return s, nil
 }
 
+// next scans the token, comment or whitespace byte at s.at.
 func (s *scanner) next() error {
 	c := s.sql[s.at]
 	if scan := s.begins[c]; scan != nil {
@@ -113,6 +114,7 @@ func (s *scanner) next() error {
 	return nil
 }
 
+// addToken appends a token that reaches from offset start to s.at.
 func (s *scanner) add(kind tokenKind, start int) {
 	s.tokens = append(s.tokens, token{kind: kind, start: start, end: s.at, depth: s.depth})
 }

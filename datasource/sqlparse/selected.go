@@ -42,6 +42,7 @@ func (s *Source) Select() (Expr, bool) {
 	if begin < 0 {
 		return Expr{}, false
 	}
+
 	end := len(src.tokens)
 	locked := src.punct(begin, '(') // a query in parentheses gets its locking clause inside them
 	for i := begin; i < end; i++ {

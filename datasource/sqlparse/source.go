@@ -15,7 +15,7 @@ type Grammar func(*Source, *Statement) error
 type Source struct {
 	src   *source
 	found [sectionCount]span
-	// names holds the words that Text puts in quotes. See Quote.
+	// quotedWords holds the words that Text puts in quotes. See Quote.
 	names string
 	// starts holds the byte offset of each token in the text that was last built for the parser.
 	starts []int
@@ -130,8 +130,8 @@ const (
 // Has reports whether the statement has a clause, outside of any parentheses.
 func (s *Source) Has(c Clause) bool { return !s.found[c].empty() }
 
-// Rows fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter again must be
-// true only if the WHERE clause selects the same rows when it runs again.
+// Rows fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter repeatable must
+// be true only if the WHERE clause selects the same rows when it runs again.
 func (s *Source) Rows(st *Statement, again bool) { s.src.rows(st, s.found, again) }
 
 // Returning records in st whether the statement has a RETURNING clause.

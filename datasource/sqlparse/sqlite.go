@@ -7,6 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// sqlite is the dialect of SQLite.
 var sqlite = dialect{
 	Dialect: schema.SQLite, lockless: true, inTable: true,
 	begins: map[byte]func(*scanner) error{
@@ -127,8 +128,8 @@ func sqliteRepeatable(w *walker, where span) (bool, error) {
 	return again, nil
 }
 
-// readsClock reports whether a call of one of the sqliteDates reads the clock. Its arguments begin at token i, and
-// before is the number of arguments before the time argument.
+// readsClock reports whether a call of one of the sqliteDateFunctions reads the clock. Its arguments begin at token i,
+// and argsBeforeTime is the number of arguments before the time argument.
 func (w *walker) readsClock(i, before int) bool {
 	depth := w.tokens[i-1].depth + 1
 	arguments := 0

@@ -198,7 +198,7 @@ type Statement struct {
 	// Reads is a place for callers to cache the result of ReadsOf. Parse leaves it nil.
 	Reads *Reads
 
-	// insert is the text of an INSERT up to its last token, and rules is the dialect in which it was scanned. The
+	// insertText is the text of an INSERT up to its last token, and rules is the dialect in which it was scanned. The
 	// methods in rewrite.go use them to scan the statement again.
 	insert string
 	rules  *dialect

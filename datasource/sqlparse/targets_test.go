@@ -12,7 +12,7 @@ import (
 )
 
 func TestWrittenTables(t *testing.T) {
-	// A question mark stands for further tables that are unknown.
+	// In the expected results, "?" means that the statement may also write other, unknown tables.
 	for dialect, cases := range map[schema.Dialect][][2]string{
 		schema.MySQL: {
 			{"SELECT * FROM a FOR UPDATE", ""},

@@ -32,6 +32,7 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 		v.Columns = append(v.Columns, src.shown(begin, end))
 		begin = end + 1
 	}
+
 	at := from + 1
 	v.Table, ok = src.name(at)
 	if from < 0 || !ok {

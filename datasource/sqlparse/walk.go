@@ -67,7 +67,7 @@ func (w *walker) skip(depth int, c byte) {
 	}
 }
 
-// identifier consumes a name. The parameter what describes the expected name in an error message.
+// identifier consumes a name. The parameter wanted describes the expected name in an error message.
 func (w *walker) identifier(what string) (string, error) {
 	name, ok := w.name(w.at)
 	if !ok {
@@ -198,7 +198,7 @@ func (w *walker) savepoint() (err error) {
 			return Refuse("ROLLBACK as text", RemedyTx)
 		}
 	}
-	if w.at+1 < len(w.tokens) {
+	if w.at+1 < len(w.tokens) { // As the last token, SAVEPOINT is the savepoint's name.
 		w.accept("SAVEPOINT")
 	}
 	w.st.Savepoint.Verb = verb

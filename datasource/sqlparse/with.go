@@ -18,8 +18,8 @@ func (w *walker) withClause() (ctes []cte, recursive bool, err error) {
 	recursive = !w.word(w.at+1, "AS") && !w.punct(w.at+1, '(') && w.accept("RECURSIVE")
 	for more := true; more; more = w.acceptPunct(',') {
 		begin := w.at
-		w.at++
-		w.parenthesized()
+		w.at++            // the query's name
+		w.parenthesized() // the optional column list
 		c := cte{name: span{begin, w.at}}
 		if !w.accept("AS") {
 			return nil, false, w.unexpected("AS")
@@ -29,6 +29,7 @@ func (w *walker) withClause() (ctes []cte, recursive bool, err error) {
 		if c.body.empty() {
 			return nil, false, w.unexpected("a query in parentheses")
 		}
+		// Skip PostgreSQL's SEARCH and CYCLE clauses.
 		if w.accept("SEARCH", "", "FIRST", "BY", "") {
 			for w.acceptPunct(',') {
 				w.at++

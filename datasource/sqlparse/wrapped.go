@@ -56,6 +56,7 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := &Wrapped{Recursive: recursive}
 	for _, c := range ctes {
 		q, err := w.queryOf(c.body.from, c.body.to)
@@ -75,6 +76,7 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	}
 	all.Queries = append(all.Queries, main)
 	w.detachDeletes(all, ctes)
+
 	st := &Statement{Params: src.params, Calls: src.calls(), Wrapped: all, Returns: main.Changes == nil || main.Changes[0].Returns}
 	for _, q := range all.Queries {
 		if q.Changes != nil {
@@ -93,10 +95,10 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 // detachDeletes sets Query.Standalone for each DELETE that does not depend on a write. The walker must be at the main
 // query.
 func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
-	var reads []string
+	var reads []string // the WITH queries so far that a standalone DELETE may use
 	with := "WITH "
-	unusable := map[string]bool{}
-	if all.Recursive { // with RECURSIVE, a query can refer to later queries
+	unusable := map[string]bool{} // the names of the WITH queries that may write, or depend on a query that does
+	if all.Recursive {            // with RECURSIVE, a query can refer to later queries
 		with += "RECURSIVE "
 		for _, c := range ctes {
 			name, _ := w.name(c.name.from)
@@ -225,13 +227,13 @@ func (w *walker) insertWrapped(found [sectionCount]span) error {
 	return w.returned(found, true)
 }
 
-// merge parses a MERGE into w.merged. It refuses the statement unless it is being parsed by wrap.
+// parseMerge parses a MERGE into w.mergeActions. It refuses the statement unless it is being parsed by wrap.
 func (w *walker) merge() error {
 	if !w.wrapped {
 		return Refuse("MERGE changes rows whose values are not known beforehand", RemedyPlain)
 	}
 	w.at++
-	w.st.Kind = Update // Any kind but Insert makes table accept an alias without AS.
+	w.st.Kind = Update // Any kind but Insert makes parseTable accept an alias without AS.
 	if !w.accept("INTO") {
 		return w.unexpected("INTO")
 	}
@@ -241,6 +243,8 @@ func (w *walker) merge() error {
 	if w.writesInside() {
 		return Refuse("a WITH clause that writes", RemedyReadFirst)
 	}
+
+	// Find where each WHEN clause begins, and where the last one ends.
 	var begins []int
 	end := len(w.tokens)
 	for i := w.at; i < len(w.tokens); i++ {
@@ -252,6 +256,8 @@ func (w *walker) merge() error {
 			end = min(end, i)
 		}
 	}
+
+	// Parse the action of each WHEN clause.
 	for n, i := range begins {
 		next := end
 		if n+1 < len(begins) {
@@ -281,6 +287,7 @@ func (w *walker) merge() error {
 	if len(w.merged) == 0 {
 		return Refuse("a MERGE that does nothing", "leave it out")
 	}
+
 	found, _ := w.sections(w.at)
 	if err := w.returned(found, true); err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// endlessMillis and endlessText convert between PostgreSQL's infinite dates and the millisecond values by which its
+// infinityMillis and infinityText convert between PostgreSQL's infinite dates and the millisecond values by which its
 // JDBC driver, pgjdbc, represents them.
 var (
 	endlessMillis = map[string]int64{"infinity": 9223372036825200000, "-infinity": -9223372036832400000}

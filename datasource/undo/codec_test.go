@@ -23,8 +23,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Every record that Java wrote decodes, and encodes to the same JSON: same
-// classes, same shapes, same numbers to the last digit.
+// Every record captured from Java must decode, and then encode to the same JSON, with the same classes, the same
+// structure and exactly the same numbers.
 func TestJavaRecordsComeBack(t *testing.T) {
 	for _, row := range capturedRows(t) {
 		t.Run(row.File+"/"+row.Scenario, func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestJavaRecordsComeBack(t *testing.T) {
 	}
 }
 
-// capturedColumn is a record that Java wrote for a type of column.
+// capturedColumn is an undo record that Java wrote for one column type.
 type capturedColumn struct {
 	Column string `json:"column"`
 	Zone   string `json:"zone"`
@@ -68,7 +68,7 @@ func capturedColumns(t testing.TB) (all []capturedColumn) {
 	return all
 }
 
-// Every type of column is written as Java writes it.
+// Values of every column type must be encoded in the same way as Java encodes them.
 func TestJavaRecordsOfEveryColumnComeBack(t *testing.T) {
 	for _, c := range capturedColumns(t) {
 		t.Run(c.Column, func(t *testing.T) {
@@ -80,7 +80,8 @@ func TestJavaRecordsOfEveryColumnComeBack(t *testing.T) {
 			again, err := codec.Encode(record)
 			require.NoError(t, err)
 			require.Equal(t, generic(t, []byte(c.Record)), generic(t, again))
-			// What a Go service would write instead, it reads as the same.
+			// With the MySQL dialect, a Go service encodes some values differently. They must still decode to the same
+			// values.
 			forJava, err := Codec{Zone: zone, Dialect: schema.MySQL}.Encode(record)
 			require.NoError(t, err)
 			back, err := codec.Decode(forJava)
@@ -99,7 +100,8 @@ func TestJavaRecordsOfEveryColumnComeBack(t *testing.T) {
 
 var exponent = regexp.MustCompile(`[0-9.]+[eE][+-]?[0-9]+\b`)
 
-// generic is JSON with its numbers as text, each exponent in Go's spelling.
+// generic decodes JSON into maps and slices for comparison. It keeps numbers as text, and rewrites numbers with an
+// exponent in Go's notation.
 func generic(t *testing.T, data []byte) any {
 	data = exponent.ReplaceAllFunc(data, func(number []byte) []byte {
 		f, err := strconv.ParseFloat(string(number), 64)
@@ -162,7 +164,7 @@ func TestMomentsAreInTheZoneOfJava(t *testing.T) {
 	assert.Equal(t, image.DateTime("2024-05-06 15:08:09.123456"), v)
 }
 
-// Java's dates before 1900 know the zone's standard time only: captured from
+// For dates before 1900, Java uses only the time zone's standard offset. The expected values were captured from
 // java.sql.Date in both zones.
 func TestOldDatesAreInTheStandardTimeOfJava(t *testing.T) {
 	for zone, ms := range map[string]int64{"Asia/Shanghai": -12212582400000, "Europe/Paris": -12212557200000} {
@@ -312,8 +314,8 @@ func TestContext(t *testing.T) {
 	}
 }
 
-// Java restores from the type beside a value of a before image, and compares an
-// after image with what its driver reads: neither may lose the value.
+// Java restores a value of the before image using the JDBC type stored with it, and compares the after image with the
+// values that its driver reads. The encoding must suit both steps without losing the true value.
 func TestValuesForJava(t *testing.T) {
 	c := Codec{Dialect: schema.MySQL}
 	for _, v := range []struct {

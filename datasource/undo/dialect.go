@@ -9,8 +9,8 @@ import (
 type dialect struct {
 	// insert builds the statement that undoes a DELETE, and update builds the statement that undoes an UPDATE.
 	insert, update func(*rowSet) Statement
-	// before and after encode a field of the before image and of the after image. They are nil for databases whose Java
-	// driver handles all values without loss.
+	// encodeBefore and encodeAfter encode a field of the before image and of the after image. They are nil for
+	// databases whose Java driver handles all values without loss.
 	before, after fieldEncoder
 	// java lists the column types that Java's resource manager handles exactly, by name. It is nil if Seata does not
 	// support the database.

@@ -19,9 +19,11 @@ func (c Codec) Encode(r Record) ([]byte, error) {
 	for _, e := range r.Entries {
 		size += envelope + (LeastSize(e.Before)+LeastSize(e.After))*5/4
 	}
+	// One allocation holds both the scratch buffer for a short value and the output.
 	const shortValue = 128
 	memory := make([]byte, shortValue+min(size, MaxSize))
 	w := &writer{c: c, scratch: memory[:0:shortValue], out: memory[shortValue:shortValue]}
+
 	w.object(classLog).raw(`,"xid":`).text(r.XID).raw(`,"branchId":`).number(r.BranchID).raw(`,"sqlUndoLogs":` + listStart)
 	for i, e := range r.Entries {
 		w.comma(i).entry(e)
@@ -107,6 +109,7 @@ func (w *writer) image(img image.Image, encode fieldEncoder) {
 	w.raw(listEnd)
 }
 
+// field writes one field of a row. It encodes the value with encode, or in the default way if encode is nil.
 func (w *writer) column(f image.Field, encode fieldEncoder) (err error) {
 	moment, isMoment := f.Value.(image.Moment)
 	if isMoment {
@@ -168,6 +171,7 @@ func (w *writer) value(v any) {
 	w.fail(err)
 }
 
+// fail records err, unless an earlier error has been recorded. A nil err has no effect.
 func (w *writer) fail(err error) {
 	if w.err == nil {
 		w.err = err

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Whatever lies in undo_log, Decode returns a record or a typed error, and a
-// record that it returns can be written and read again.
+// For any content of undo_log, Decode must return a record or one of its documented errors. It must be possible to
+// encode a returned record and decode it again.
 func FuzzDecode(f *testing.F) {
 	for _, row := range capturedRows(f) {
 		f.Add(row.Context, row.Content)

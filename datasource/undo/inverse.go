@@ -63,7 +63,7 @@ type rowSet struct {
 	t    *schema.Table
 	rows []image.Row
 	keys [][]any
-	// columns lists the columns to write, and places holds the index of each within a row.
+	// columns lists the columns to write, and fieldIndexes holds the index of each column within a row.
 	columns []schema.Column
 	places  []int
 }

@@ -26,8 +26,8 @@ type javaUse uint8
 
 const (
 	javaCompares javaUse = iota + 1 // compares it with the current row
-	javaWrites
-	javaFindsBy // finds the row by it, as a key
+	javaWrites                      // writes it back into the row
+	javaFindsBy                     // finds the row by it, as a key
 )
 
 // javaType says which uses and values of a column type Java handles correctly.

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Types and values are tested with Java itself, in test/javaclient.
+// GoOnly must keep Java from rolling back an entry with a feature that Java does not support. The supported types and
+// values are tested against Java itself, in test/javaclient.
 func TestWhatJavaDoesNotKnowIsKeptFromIt(t *testing.T) {
 	for name, change := range map[string]func(*schema.Table, *Entry){
 		"a new type": func(t *schema.Table, _ *Entry) { t.Columns[0].DatabaseType = "int16" },

@@ -32,7 +32,7 @@ func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
 }
 
 // withMillis encodes a TIME as the instant that Java's driver reads and compares, with millisecond precision. If clock
-// is not a time of day, such as 25:00:00, it returns whole instead.
+// is not a time of day, such as 25:00:00, it returns fallback instead.
 //
 // It uses the class java.util.Date, because java.sql.Time has no fraction in JSON. A java.sql.Time compares equal to
 // its parent class java.util.Date.
@@ -113,6 +113,7 @@ var mysqlValues = valueSyntax{assigned: mysqlAssigned, operand: mysqlOperand, co
 // mysqlJSON is the name of MySQL's JSON type. MariaDB stores JSON as text, and does not report this type.
 const mysqlJSON = "json"
 
+// mysqlAssigned returns the placeholder for a value that is assigned directly to the column c.
 func mysqlAssigned(c schema.Column, v any) string {
 	if text, ok := v.(string); ok && c.DatabaseType == mysqlJSON {
 		return documentMark(text)
@@ -141,6 +142,7 @@ func mysqlOperand(c schema.Column, v any) string {
 	return "?"
 }
 
+// mysqlComputed wraps an expression that is assigned to the column c, if the column's type needs that.
 func mysqlComputed(c schema.Column, expression string) string {
 	if c.DatabaseType == mysqlJSON {
 		// MySQL would otherwise convert the result of the CASE to text, and parse it again.

@@ -78,7 +78,7 @@ func numberLiteral(number string) string {
 	mantissa, exponent, scientific := strings.Cut(number, "e")
 	whole, fraction, fractional := strings.Cut(strings.TrimPrefix(mantissa, "-"), ".")
 	switch {
-	case scientific:
+	case scientific: // only a DOUBLE is printed with an exponent
 	case !fractional && fitsInteger(number):
 		return ""
 	case number != plainDouble(number):

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Numbers that MySQL's parser of JSON would change are set as SQL's.
+// Numbers that MySQL's JSON parser would alter must be overwritten with exact SQL literals.
 func TestDocumentMark(t *testing.T) {
 	const plain = "CAST(? AS JSON)"
 	for document, want := range map[string]string{

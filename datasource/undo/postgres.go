@@ -229,6 +229,7 @@ func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 	return appendJSON(dst, w)
 }
 
+// appendElement encodes one array element, given in PostgreSQL's text form, as a value of the Java class.
 func appendElement(dst []byte, class, text string) ([]byte, error) {
 	switch class {
 	case classString:
@@ -405,6 +406,7 @@ func (s *rowSet) updatePostgres() Statement {
 		where[i] = `"qiao:table".` + s.d.Quote(name) + c.Equals() + image.Member(c, len(columns))
 		columns = append(columns, c)
 	}
+	// Each row of the row set has the old values first, and then the key.
 	from, args := image.RowSet(columns, len(s.rows), 1, func(row, column int) any {
 		if column < len(s.columns) {
 			return s.value(row, column)

@@ -18,8 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// postgresRows are the rows of undo_log that Java Seata 2.5.0 wrote on
-// PostgreSQL 15 through pgjdbc 42.7.4.
+// postgresRows returns the rows of undo_log that Java Seata 2.5.0 wrote on PostgreSQL 15 through pgjdbc 42.7.4.
 func postgresRows(t testing.TB) []captured {
 	t.Helper()
 	f, err := os.Open(filepath.Join("testdata", "undo-postgresql.jsonl"))
@@ -48,11 +47,11 @@ func postgresRows(t testing.TB) []captured {
 	return rows
 }
 
-// Every record that Java wrote on PostgreSQL decodes, and encodes to the same
-// JSON, but for what is named.
+// Every record that Java wrote on PostgreSQL must decode, and then encode to the same JSON. The exceptions are the
+// scenarios listed in foreign and asText.
 func TestJavaRecordsOfPostgresComeBack(t *testing.T) {
-	foreign := map[string]bool{"type point": true}                     // classes that no image has
-	asText := map[string]bool{"type int[][]": true, "old dates": true} // Java could not read these back, or not exactly
+	foreign := map[string]bool{"type point": true}                     // Qiao's images have no value type for these Java classes.
+	asText := map[string]bool{"type int[][]": true, "old dates": true} // Qiao writes these values as text, because Java cannot read them back exactly.
 	for _, row := range postgresRows(t) {
 		t.Run(row.Scenario, func(t *testing.T) {
 			record, err := Codec{}.Decode(row.Content)
@@ -123,8 +122,8 @@ func TestArraysOfSeata26(t *testing.T) {
 	}
 }
 
-// A rollback writes each value as a text that PostgreSQL casts to the column's
-// type; what the database generates is overridden or left alone.
+// A rollback passes each value as text, which PostgreSQL casts to the column's type. An INSERT overrides identity
+// columns. Other columns that the database generates are not written.
 func TestInverseOnPostgres(t *testing.T) {
 	table := &schema.Table{Name: "t", Schema: "s", PrimaryKey: []string{"a"}, Columns: []schema.Column{
 		{Name: "a", Cast: "bigint"}, {Name: "B", Cast: "character(3)"}, {Name: "no", Cast: "integer", Identity: true}, {Name: "g", Cast: "integer", Generated: true}}}

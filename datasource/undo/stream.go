@@ -18,10 +18,10 @@ import (
 type reader struct {
 	*jsontext.Decoder
 	c Codec
-	// known caches short decoded strings by their JSON text, because the same column and class names occur in every
-	// row.
+	// stringCache caches short decoded strings by their JSON text, because the same column and class names occur in
+	// every row.
 	known map[string]string
-	// value is a buffer that is reused for the raw value of each field.
+	// valueBuffer is reused for the raw value of each field.
 	value *[]byte
 }
 
@@ -194,7 +194,7 @@ func (r reader) any(v any) error {
 	if err != nil {
 		return err
 	}
-	if number, ok := v.(*int); ok {
+	if number, ok := v.(*int); ok { // a fast path for the member "type", which every field has
 		*number, err = strconv.Atoi(string(raw))
 		if err == nil {
 			return nil
@@ -206,7 +206,7 @@ func (r reader) any(v any) error {
 // longestKnown is the maximum length of the strings that reader.known caches, in bytes.
 const longestKnown = 100
 
-// text decodes the next JSON string, using the cache r.known.
+// text decodes the next JSON string, using r.stringCache.
 func (r reader) text() (string, error) {
 	raw, err := r.ReadValue()
 	if err != nil {

@@ -224,7 +224,7 @@ func (c Codec) appendMoment(dst []byte, class, s string) ([]byte, error) {
 	return appendTyped(dst, class, []int64{t.UnixMilli(), int64(t.Nanosecond())})
 }
 
-// date returns the instant at which the date s begins in Java. ok is false if Java's calendar has no such date.
+// parseDate returns the instant at which the date s begins in Java. ok is false if Java's calendar has no such date.
 func (c Codec) date(s string) (t time.Time, ok bool) {
 	t, ok = parse(dateLayout, s, c.zone())
 	if !ok {

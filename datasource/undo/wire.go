@@ -21,6 +21,8 @@ const (
 	IOPackage     = "io.seata"
 )
 
+// The names of classes and key types in an undo record. The full name of a Seata class consists of the Java package,
+// classPath and the name below. classList is a full name already.
 const (
 	classPath  = ".rm.datasource."
 	classRow   = "sql.struct.Row"

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// bare is a connection that prepares every text, and whose statements take arguments
-// that database/sql does not know.
+// bare is a connection that can run queries only by preparing them. Its statements accept an argument type that
+// database/sql does not know.
 type bare struct{ driver.Conn }
 
 func (bare) Prepare(string) (driver.Stmt, error) { return &bareStmt{}, nil }
@@ -32,7 +32,7 @@ func (*bareStmt) Exec(args []driver.Value) (driver.Result, error) {
 
 func (*bareStmt) ColumnConverter(int) driver.ValueConverter { return points{} }
 
-// point is an argument of this driver only.
+// point is an argument type that only the statements of bare can convert.
 type point struct{ x, y int64 }
 
 type points struct{}
@@ -44,7 +44,7 @@ func (points) ConvertValue(v any) (driver.Value, error) {
 	return nil, errors.New("no point")
 }
 
-// wrapper is a connection that can do everything, as those of the modes.
+// wrapper is a wrapping connection that implements all optional interfaces, as the connections of AT and XA do.
 type wrapper struct{ inner driver.Conn }
 
 func (w wrapper) Prepare(query string) (driver.Stmt, error) {
@@ -93,7 +93,8 @@ type connector struct{ conn driver.Conn }
 func (c connector) Connect(context.Context) (driver.Conn, error) { return c.conn, nil }
 func (c connector) Driver() driver.Driver                        { return nil }
 
-// A driver that only prepares statements gets the arguments that only these know.
+// If a driver supports only prepared statements, its statements must still get to convert driver-specific arguments
+// when the connection is wrapped.
 func TestAWrapperHasNoMoreMethodsThanItsDriver(t *testing.T) {
 	for name, conn := range map[string]driver.Conn{"driver": bare{}, "wrapped": wrap.ConnAlike(wrapper{bare{}}, bare{})} {
 		db := sql.OpenDB(connector{conn})
@@ -128,7 +129,7 @@ func TestTextsAreExecutedWhereTheDriverDoes(t *testing.T) {
 	}
 }
 
-// tracing is a connection of a wrapper that is not ours.
+// tracing is a third-party wrapping connection, such as that of a tracing library.
 type tracing struct{ driver.Conn }
 
 func (t tracing) Raw() driver.Conn { return t.Conn }

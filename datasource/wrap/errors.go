@@ -47,10 +47,11 @@ func XID(ctx context.Context) string {
 }
 
 // Global returns the XID of the global transaction that a statement belongs to, or "" if there is none. The argument
-// open says whether the connection has an open local transaction, and bound is the XID of that local transaction.
+// inLocalTx says whether the connection has an open local transaction, and localXID is the XID of that local
+// transaction.
 //
-// Inside a local transaction, a statement whose context carries no XID belongs to bound, because tx.Exec means the
-// transaction that it is called on. If the context carries an XID other than bound, Global returns [ErrMismatch].
+// Inside a local transaction, a statement whose context carries no XID belongs to localXID, because tx.Exec means the
+// transaction that it is called on. If the context carries an XID other than localXID, Global returns [ErrMismatch].
 func Global(ctx context.Context, open bool, bound string) (string, error) {
 	x := XID(ctx)
 	switch {
@@ -124,10 +125,10 @@ func RefusedByPostgreSQL(err error) bool {
 	return state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
 }
 
-// Also combines err with tidying, the error of a cleanup step such as Close.
+// Also combines err with cleanupErr, the error of a cleanup step such as Close.
 //
-// It returns err unwrapped if tidying is nil or err already includes it, as happens at the end of a failed pgx batch.
-// Keeping the driver's exact value matters: database/sql compares driver.ErrSkip with ==, and programs use type
+// It returns err unwrapped if cleanupErr is nil or err already includes it, as happens at the end of a failed pgx
+// batch. Keeping the driver's exact value matters: database/sql compares driver.ErrSkip with ==, and programs use type
 // assertions on other errors.
 func Also(err, tidying error) error {
 	switch {

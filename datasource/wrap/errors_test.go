@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// An operator reads why an order took too long, and not only that a deadline was exceeded.
+// The error must tell an operator the likely reason why a phase-two request took too long, and not only that a deadline
+// was exceeded.
 func TestUnansweredSaysWhatADeadlineMeans(t *testing.T) {
 	t.Parallel()
 	over := fmt.Errorf("the rows are still being put back: %w", context.DeadlineExceeded)
@@ -24,7 +25,8 @@ func TestUnansweredSaysWhatADeadlineMeans(t *testing.T) {
 	require.NoError(t, wrap.Unanswered(nil))
 }
 
-// Who reads a log at night should not have to look for the difference between two equal lines.
+// Also must not repeat a cleanup error that the main error already includes, because duplicate lines make a log harder
+// to read.
 func TestAnErrorIsToldOnce(t *testing.T) {
 	t.Parallel()
 	readOnly := errors.New("the database is read-only")

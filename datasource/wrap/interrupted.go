@@ -6,7 +6,7 @@ import (
 )
 
 // interrupted is the error of a connection that the driver closed because the caller's context ended. It wraps both the
-// driver's error (err) and the context's error (ended).
+// driver's error and the context's error.
 type interrupted struct{ err, ended error }
 
 // brokenConnection matches the messages with which drivers report a closed connection. Matching is by text because the

@@ -15,7 +15,7 @@ type KeptRows struct {
 	types []columnType
 	rows  [][]driver.Value
 	next  int
-	// more holds the result sets that follow this one.
+	// laterSets holds the result sets that follow this one.
 	more []*KeptRows
 }
 
@@ -49,8 +49,8 @@ func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 
 // Keep reads inner into memory and closes it.
 //
-// A wrapper may have appended columns to the application's query for its own use; own is their number. Keep hides these
-// last columns of the first result set from the reader of kept, and returns their values in ours.
+// A wrapper may have appended columns to the application's query for its own use; hiddenColumns is their number. Keep
+// hides these last columns of the first result set from the reader of kept, and returns their values in hiddenValues.
 func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
 	defer func() { err = Also(err, inner.Close()) }()
 	kept, ours, err = keepSet(inner, own)
@@ -81,7 +81,7 @@ func Join(all []*KeptRows) *KeptRows {
 	return joined
 }
 
-// keepSet buffers the current result set of inner. See Keep for own and ours.
+// bufferResultSet buffers the current result set of inner. See Keep for hiddenColumns and hiddenValues.
 func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
 	described := &OwnedRows{Rows: inner}
 	names := inner.Columns()
@@ -119,7 +119,7 @@ func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err erro
 }
 
 // splitRows cuts blocks of values into count rows. The first width values of each row go to visible, and the remaining
-// own values go to hidden.
+// hiddenColumns values go to hidden.
 func splitRows(blocks [][]driver.Value, count, width, own int) (visible [][]driver.Value, hidden [][]any) {
 	visible = slices.Grow(visible, count)
 	hidden = slices.Grow(hidden, count)

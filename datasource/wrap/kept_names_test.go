@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pooledRows gives its list of names to another query when it is closed, as bun's pgdriver does.
+// pooledRows reuses its slice of column names for another query once it is closed, as bun's pgdriver does.
 type pooledRows struct{ names []string }
 
 func (r *pooledRows) Columns() []string       { return r.names }

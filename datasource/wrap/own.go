@@ -30,8 +30,8 @@ func (x ownXID) Value() (driver.Value, error) {
 }
 
 // BindXID replaces an argument that came from [OwnXID] with an XID, and reports whether v was such an argument. If a
-// local transaction is open, it uses bound, the XID of that transaction. Otherwise it uses the XID of the context that
-// was given to OwnXID.
+// local transaction is open, it uses localXID, the XID of that transaction. Otherwise it uses the XID of the context
+// that was given to OwnXID.
 func BindXID(v *driver.NamedValue, open bool, bound string) bool {
 	x, ok := v.Value.(ownXID)
 	switch {

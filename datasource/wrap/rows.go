@@ -13,18 +13,18 @@ type OwnedRows struct {
 	driver.Rows
 	// Release, if set, is called once when the rows are closed. It receives the error from closing the driver's rows.
 	Release func(error) error
-	// failed, if set, is called with each error that occurs while the rows are read.
+	// onError, if set, is called with each error that occurs while the rows are read.
 	failed func(error)
 }
 
-// Watched wraps rows so that failed is called with each error that occurs while they are read.
+// Watched wraps rows so that onError is called with each error that occurs while they are read.
 func Watched(rows driver.Rows, failed func(error)) driver.Rows {
 	return scanning(&OwnedRows{Rows: rows, failed: failed})
 }
 
 func (r *OwnedRows) Next(dest []driver.Value) error { return r.tell(r.Rows.Next(dest)) }
 
-// tell passes err to the failed hook, unless it is nil or io.EOF, and returns it.
+// reportError passes err to the onError hook, unless it is nil or io.EOF, and returns it.
 func (r *OwnedRows) tell(err error) error {
 	if err != nil && !errors.Is(err, io.EOF) && r.failed != nil {
 		r.failed(err)

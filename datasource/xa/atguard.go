@@ -53,8 +53,8 @@ type atGuard struct {
 	tables      []string
 }
 
-// newATGuard returns the guard for a new branch of global transaction x, or nil if none is needed. It verifies that the
-// coordinator supports table lock queries, so that the branch fails before it has changed anything.
+// newATGuard returns the guard for a new branch of global transaction xid, or nil if none is needed. It verifies that
+// the coordinator supports table lock queries, so that the branch fails before it has changed anything.
 func (r *Resource) newATGuard(ctx context.Context, x string) (*atGuard, error) {
 	if !r.cfg.BesideAT || ctx.Value(noIsolationKey{}) != nil {
 		return nil, nil
@@ -96,6 +96,7 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	if err != nil {
 		return fmt.Errorf("%w: list the tables of its transaction: %w", ErrNotIsolated, err)
 	}
+
 	tables = append(tables, o.tables...)
 	slices.Sort(tables)
 	tables = slices.Compact(tables)
@@ -113,7 +114,7 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	}
 }
 
-// touches returns no tables, because PostgreSQL reports them after the statements have run; see touched.
+// statementTables returns no tables, because PostgreSQL reports them after the statements have run; see lockedTables.
 func (d *postgresDatabase) touches(context.Context, querier, string) ([]string, error) {
 	return nil, nil
 }
@@ -140,7 +141,7 @@ func (d *postgresDatabase) touched(ctx context.Context, s querier, p sessionID) 
 	return tables, altered, err
 }
 
-// touched returns no tables, because MySQL does not list them; see touches.
+// lockedTables returns no tables, because MySQL does not list them; see statementTables.
 func (d *mysqlDatabase) touched(context.Context, querier, sessionID) ([]string, bool, error) {
 	return nil, false, nil
 }

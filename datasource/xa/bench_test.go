@@ -18,9 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// BenchmarkBranch is one branch with one UPDATE, through both phases, of
-// concurrent callers on rows of their own. Where the prepared branch belongs to
-// its session it compares holding the session with closing it.
+// BenchmarkBranch runs branches with one UPDATE through both phases. The concurrent callers update different rows. On
+// servers where a prepared branch stays attached to its session, it compares holding the session with closing it.
 func BenchmarkBranch(b *testing.B) {
 	for _, server := range testenv.MySQLServers() {
 		for name, hold := range map[string]time.Duration{"held": 0, "closed": -1} {

@@ -23,7 +23,7 @@ type branch struct {
 	doomed atomic.Bool
 	// tried is set once this process has tried phase two, and so may already have finished the branch.
 	tried atomic.Bool
-	// phaseOneDone is closed when phase one has ended. After that, end does not change.
+	// phaseOneDone is closed when phase one has ended. After that, phaseOneResult does not change.
 	phaseOneDone chan struct{}
 	end          phaseOneEnd
 
@@ -31,7 +31,7 @@ type branch struct {
 	// session is open. It is nil once the session has been closed or taken for phase two. The registry's mutex guards
 	// it.
 	held *session
-	// since is when the registry started to hold the session.
+	// heldSince is when the registry started to hold the session.
 	since time.Time
 }
 
@@ -97,8 +97,8 @@ func (r *registry) begin(tx *localTx, x string, at sessionID) *branch {
 	return b
 }
 
-// find returns the branch that a phase-two request refers to, or nil. mine reports whether the branch's phase one ran
-// in this process. If mine is true and found is nil, the branch has failed or phase two has already finished it.
+// find returns the branch that a phase-two request refers to, or nil. ranHere reports whether the branch's phase one
+// ran in this process. If ranHere is true and found is nil, the branch has failed or phase two has already finished it.
 func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
 	o, ok := originOf(b.ApplicationData)
 	if !ok || o.Process != r.process {
@@ -109,8 +109,8 @@ func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
 	return r.branches[o.Branch], true
 }
 
-// preparedIn returns the branches that this process has prepared for global transaction x. If x is "", it returns all
-// prepared branches.
+// preparedIn returns the branches that this process has prepared for global transaction xid. If xid is "", it returns
+// all prepared branches.
 func (r *registry) preparedIn(x string) (found []*branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// TestOnOneDatabase has what leaves a database as it was, but for the balances.
+// TestOnOneDatabase runs the checks that can share a database, because they change nothing but the balances.
 func TestOnOneDatabase(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		for _, part := range []struct {
@@ -45,8 +45,8 @@ func TestOnOneDatabase(t *testing.T) {
 	})
 }
 
-// A local transaction is one branch, and so is a statement alone. Nothing of it
-// is seen before phase two, which may be ordered twice.
+// Each local transaction and each autocommit statement is one branch. Its changes are invisible until phase two. A
+// phase-two request may arrive twice.
 func checkBranches(t *testing.T, e *env) {
 	ctx, x := e.global()
 	e.change(ctx, 1, -10)
@@ -69,8 +69,8 @@ func checkBranches(t *testing.T, e *env) {
 	e.clean()
 }
 
-// Sessions that finished a branch come back to the pool: the number of
-// connections does not grow with that of branches.
+// A session that has finished its branch returns to the pool, so the number of connections does not grow with the
+// number of branches.
 func TestSessionsAreUsedAgain(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		e.db.SetMaxOpenConns(1)
@@ -111,7 +111,7 @@ func checkRollbackByTheUser(t *testing.T, e *env) {
 	assert.Equal(t, "100 100 100", e.balances())
 }
 
-// A context that ends takes the branch back, whoever notices it first.
+// When the context of BeginTx ends, the branch is rolled back, whether database/sql or Commit notices that first.
 func checkCancelledBranch(t *testing.T, e *env) {
 	ctx, x := e.global()
 	cancelled, cancel := context.WithCancel(ctx)
@@ -137,7 +137,7 @@ func checkRefusedRegistration(t *testing.T, e *env) {
 	e.clean()
 }
 
-// Queries alone are no branch, unless they lock or write.
+// An autocommit query creates a branch only if it locks rows or writes.
 func checkQueriesAlone(t *testing.T, e *env) {
 	create := "CREATE FUNCTION spend() RETURNS INT MODIFIES SQL DATA DETERMINISTIC BEGIN UPDATE account SET balance = 0 WHERE id = 3; RETURN 7; END"
 	if e.dialect == schema.PostgreSQL {
@@ -161,7 +161,7 @@ func checkQueriesAlone(t *testing.T, e *env) {
 	e.clean()
 }
 
-// A branch that wrote nothing ends with phase one on PostgreSQL.
+// On PostgreSQL, a branch that wrote nothing is finished in phase one.
 func checkReadOnlyBranch(t *testing.T, e *env) {
 	ctx, x := e.global()
 	tx, err := e.db.BeginTx(ctx, nil)
@@ -185,7 +185,8 @@ func checkReadOnlyBranch(t *testing.T, e *env) {
 	e.clean()
 }
 
-// Who keeps a connection after it has prepared a branch must not work in the transaction of whoever gets the session next.
+// The application keeps a sql.Conn after it has prepared a branch. Later statements on that connection must not run in
+// the transaction of another user of the session.
 func TestAConnectionThatIsKept(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		kept, err := e.db.Conn(t.Context())
@@ -207,12 +208,12 @@ func TestAConnectionThatIsKept(t *testing.T) {
 		require.NoError(t, kept1)
 		require.NoError(t, kept2)
 		require.Equal(t, "90 100 102", e.balances())
-		_ = later.Close() // as its connection
+		_ = later.Close() // like its connection, it may be closed already
 	})
 }
 
-// MariaDB forgets a prepared branch that wrote nothing with its session, and
-// says that it was rolled back.
+// When a session ends, MariaDB forgets its prepared branch if the branch wrote nothing, and then reports it as rolled
+// back.
 func TestReadOnlyBranchOfAClosedSession(t *testing.T) {
 	onMySQL(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
 		for _, end := range []func(string){e.commit, e.rollback} {
@@ -226,8 +227,8 @@ func TestReadOnlyBranchOfAClosedSession(t *testing.T) {
 	})
 }
 
-// Statements that would end the branch are refused with a remedy; the branch
-// goes on, but on PostgreSQL when the server itself refused.
+// Statements that would end the branch are refused with a remedy. The branch stays usable, except on PostgreSQL if the
+// server itself has refused the statement.
 func TestStatementsThatEndTheTransaction(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		statements := []string{"CREATE TABLE other (id INT)", "COMMIT", "BEGIN", "XA END 'a'", "/* x */ xa end 'a'", "ALTER TABLE account ADD COLUMN more INT"}
@@ -268,8 +269,7 @@ func TestStatementsThatEndTheTransaction(t *testing.T) {
 	})
 }
 
-// PostgreSQL answers PREPARE TRANSACTION after a failed statement by rolling
-// back, without an error.
+// After a failed statement, PostgreSQL handles PREPARE TRANSACTION by rolling back, and reports no error.
 func TestPreparingAnAbortedTransaction(t *testing.T) {
 	e := openPostgres(t, xa.Config{})
 	ctx, x := e.global()
@@ -306,7 +306,7 @@ func TestPreparingAnAbortedTransaction(t *testing.T) {
 	assert.Equal(t, "101 101 101", e.balances())
 }
 
-// A deadlock rolls the branch back; its end says so.
+// A deadlock rolls the branch back, so Commit returns an error.
 func TestDeadlock(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -316,7 +316,7 @@ func TestDeadlock(t *testing.T) {
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0 WHERE id = 1")
 		require.NoError(t, err)
-		// The other has changed more, so the branch is the victim.
+		// The other transaction changes more rows, so that the database picks the branch as the victim.
 		_, err = other.Exec("UPDATE account SET balance = balance + 1 WHERE id > 1")
 		require.NoError(t, err)
 		failed := make(chan error, 1)
@@ -325,7 +325,7 @@ func TestDeadlock(t *testing.T) {
 			failed <- err
 		}()
 		_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0 WHERE id = 2")
-		if err == nil { // the other was the victim
+		if err == nil { // the other transaction was the victim
 			require.Error(t, <-failed)
 			require.NoError(t, other.Rollback())
 			require.NoError(t, tx.Commit())
@@ -370,7 +370,7 @@ func checkIsolation(t *testing.T, e *env) {
 		var level string
 		require.NoError(t, tx.QueryRowContext(ctx, "SHOW transaction_isolation").Scan(&level))
 		assert.Equal(t, "serializable", level)
-	} else { // there, and at no lower level, a plain read locks
+	} else { // on MySQL, a plain read takes locks only at the level SERIALIZABLE
 		var id int
 		require.NoError(t, tx.QueryRowContext(ctx, "SELECT id FROM account WHERE id = 1").Scan(&id))
 		require.Error(t, e.plain.QueryRowContext(ctx, "SELECT id FROM account WHERE id = 1 FOR UPDATE NOWAIT").Scan(&id))

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// galeraNode answers every statement with err.
+// galeraNode is a fake Galera node on which every statement returns err.
 type galeraNode struct{ err error }
 
 func (n galeraNode) exec(context.Context, string) error { return n.err }

@@ -47,7 +47,7 @@ func (c *conn) Begin() (driver.Tx, error) {
 // BeginTx begins a local transaction. Inside a global transaction it becomes an XA branch, unless it is read-only.
 func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
 	x := wrap.XID(ctx)
-	if c.tx != nil && (c.tx.xid != "" || x != "") {
+	if c.tx != nil && (c.tx.xid != "" || x != "") { // global transactions do not allow nested local transactions
 		return nil, wrap.ErrWithin
 	}
 	tx, err := c.beginLocal(ctx, x, opts, nil)
@@ -154,8 +154,7 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 	return st.result, nil
 }
 
-// query is like exec, but returns rows. An autocommit query that looks like a plain read first runs in a read-only
-// transaction, which needs no branch. If the database rejects it as a write, it runs again in a branch.
+// query is like exec, but returns rows.
 func (c *conn) query(ctx context.Context, st *statement, run func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
 	global, err := c.enter(ctx, st)
@@ -222,7 +221,7 @@ func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
 	if sqlparse.Verb(c.res.cfg.Dialect, st.query) == "USE" {
 		c.res.switchesDatabases.Store(true)
 	}
-	// a transaction that holds row locks may have taken this connection only to read
+	// A global transaction that holds row locks may have taken this connection only to read, so notify the pool watch.
 	_ = c.res.watch.Admit(wrap.XID(ctx), false)
 	if c.tx == nil {
 		return wrap.XID(ctx), nil

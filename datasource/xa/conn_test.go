@@ -90,7 +90,7 @@ func TestCloseWhenTheDriverBlocks(t *testing.T) {
 	require.ErrorIs(t, e.again(xa.Config{}).db.Close(), context.DeadlineExceeded)
 }
 
-// Close waits neither for a statement nor for a phase-two request that the database does not answer.
+// Close does not wait for a statement or a phase-two request that is blocked in the database.
 func TestCloseOnABlockedDatabase(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		own, f := e.breakable(xa.Config{Hold: patience})
@@ -125,7 +125,8 @@ func TestCloseOnABlockedDatabase(t *testing.T) {
 	})
 }
 
-// A cancellation that arrives with a statement's answer closes the connection, and only the prepare notices.
+// If the context is cancelled just as a statement's result arrives, the driver closes the connection, and only the
+// prepare notices. The error must still match the context's error.
 func TestACancelledCallMatchesItsContext(t *testing.T) {
 	type lender interface {
 		Lend(context.Context, func(any) error) error

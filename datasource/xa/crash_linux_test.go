@@ -12,9 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A phase two that was answered stays done when the server is killed right after
-// it. InnoDB by itself would forget a rollback, and have the branch prepared
-// again; not every user may make it write its log out.
+// An acknowledged phase two survives a kill of the server right after it. InnoDB by itself would lose a rollback, and
+// the branch would be prepared again after the restart. The test includes a user who lacks the privilege to flush
+// InnoDB's log.
 func TestPhaseTwoSurvivesTheServersDeath(t *testing.T) {
 	server, dsn := testenv.OwnMariaDB(t)
 	root, err := mysql.ParseDSN(dsn)

@@ -27,12 +27,12 @@ const (
 	// refused means that the branch is certainly not prepared. The caller must still roll back the transaction on the
 	// session.
 	refused
-	// unanswered means that the outcome is unknown, usually because the session broke. The branch may be prepared or
-	// rolled back.
+	// prepareUnknown means that the outcome is unknown, usually because the session broke. The branch may be prepared
+	// or rolled back.
 	unanswered
 )
 
-// presence says whether a database session still exists.
+// sessionPresence says whether a database session still exists.
 type presence uint8
 
 const (
@@ -58,10 +58,12 @@ type database interface {
 	// exists.
 	released(ctx context.Context, s querier, n name, p sessionID) (bool, error)
 
-	// open begins the transaction before the branch is registered and has a name, if the database allows that
-	// (PostgreSQL). Otherwise start begins it once the name is known (MySQL).
+	// beginUnnamed begins the transaction before the branch is registered and has a name, if the database allows that
+	// (PostgreSQL). opened reports whether it did.
 	open(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
+	// start begins the transaction once the branch's name is known, if beginUnnamed could not (MySQL).
 	start(ctx context.Context, s querier, n name, opts driver.TxOptions) error
+	// prepare prepares the branch on session s, whose identity is id. On MySQL it also updates id.ReadOnly.
 	prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error)
 	// rollback rolls back a transaction that is not prepared.
 	rollback(ctx context.Context, s *session, n name) error
@@ -74,14 +76,14 @@ type database interface {
 	// evict kills session p if it has been idle for longer than idle. Only databases whose branches stay attached need
 	// this.
 	evict(ctx context.Context, s querier, p sessionID, idle time.Duration) error
-	// interrupt returns the SQL that cancels the running statement of session p, and terminate returns the SQL that
-	// kills the session.
+	// interruptSQL returns the SQL that cancels the running statement of session p.
 	interrupt(p sessionID) string
+	// terminateSQL returns the SQL that kills session p.
 	terminate(p sessionID) string
 
 	// probe checks once whether a slow statement waits for a prepared branch of its own global transaction.
 	probe(ctx context.Context, s querier, w *waiter) (verdict, error)
-	// blocker returns the branch in among that the running statement of t is proven to wait for, or nil.
+	// findBlocker returns the branch among candidates that the running statement of t is proven to wait for, or nil.
 	blocker(ctx context.Context, t *localTx, running footprint, among []*branch) (*branch, error)
 
 	// checkInBranch returns an error if a statement must not run inside a branch.
@@ -98,9 +100,9 @@ type database interface {
 	touched(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error)
 	// explain adds advice to a statement's error if XA is the likely cause.
 	explain(error) error
-	// reads reports whether a query can safely run in a read-only transaction instead of a branch. refusedWrite reports
-	// whether an error means that the database rejected a write in such a transaction.
+	// isPlainRead reports whether a query can safely run in a read-only transaction instead of a branch.
 	reads(ctx context.Context, s querier, query string) (bool, error)
+	// isRefusedWrite reports whether an error means that the database rejected a write in a read-only transaction.
 	refusedWrite(error) bool
 }
 
@@ -143,7 +145,7 @@ func text(v any) string {
 	return fmt.Sprint(v)
 }
 
-// presenceOf converts a count of matching sessions to a presence.
+// presenceOf converts a count of matching sessions to a sessionPresence.
 func presenceOf(sessions int64) presence {
 	if sessions == 0 {
 		return gone

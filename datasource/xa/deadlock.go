@@ -138,6 +138,7 @@ func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (ver
 	return unrelated, err
 }
 
+// queryBlockers runs the query postgresBlockers for the session of t.
 func (d *postgresDatabase) blockers(ctx context.Context, s querier, t *localTx) ([][]any, error) {
 	// The prefix keeps Pgpool-II from sending the query to a replica.
 	return s.query(ctx, "/*NO LOAD BALANCE*/ "+fmt.Sprintf(postgresBlockers, t.branch.origin.Session))

@@ -25,7 +25,7 @@ const credit = "UPDATE account SET balance = balance + 10 WHERE id = 2"
 // onUnprivileged runs a test on each database, with a data source whose user has only the privileges that XA needs.
 func onUnprivileged(t *testing.T, test func(t *testing.T, e *env)) { onUnprivilegedWith(t, nil, test) }
 
-// onUnprivilegedWith also sets variables of MySQL's sessions.
+// onUnprivilegedWith is like onUnprivileged, but also sets session variables on MySQL.
 func onUnprivilegedWith(t *testing.T, variables map[string]string, test func(t *testing.T, e *env)) {
 	user := "u" + strings.ToLower(rand.Text()[:12])
 	parts := map[string]func(*testing.T){"PostgreSQL": func(t *testing.T) {
@@ -92,7 +92,7 @@ func TestSelfDeadlock(t *testing.T) {
 			{"INSERT INTO T VALUES (3, ?)", "INSERT INTO T VALUES (4, 0), (3, ?)"},
 		}
 		placeholder := "$1"
-		if e.server != "PostgreSQL" { // which does not see the new row, and so does not wait for it
+		if e.server != "PostgreSQL" { // PostgreSQL does not see the new row, and so does not wait for it
 			pairs = append(pairs, [2]string{"INSERT INTO T (n) VALUES (?)", "UPDATE T SET n = ? WHERE id = 3"})
 			placeholder = "?"
 		}
@@ -121,7 +121,7 @@ func TestSelfDeadlock(t *testing.T) {
 
 func TestSelfDeadlockInADoubleByteCharacterSet(t *testing.T) {
 	onUnprivilegedWith(t, map[string]string{"character_set_client": "gbk"}, func(t *testing.T, e *env) {
-		if e.server == "PostgreSQL" { // which names the holder to every user
+		if e.server == "PostgreSQL" { // PostgreSQL shows the lock's holder to every user
 			return
 		}
 		const update = "UPDATE account SET balance = 0 WHERE id = 2 AND LENGTH('\xd5\\') > 0"
@@ -132,21 +132,22 @@ func TestSelfDeadlockInADoubleByteCharacterSet(t *testing.T) {
 	})
 }
 
-// onOwnServers runs a test where no other test's branches are prepared.
+// onOwnServers runs a test on servers where no other test has prepared branches.
 func onOwnServers(t *testing.T, test func(t *testing.T, e *env)) {
 	parts := partsOnMySQL(testenv.OwnMySQLServers(), xa.Config{}, test)
 	parts["PostgreSQL"] = func(t *testing.T) { test(t, openPostgres(t, xa.Config{})) }
 	testenv.Together(t, parts)
 }
 
-// The earlier branch is another process's, and another transaction is ahead in the queue for the row.
+// The self-deadlock is detected even if another process has prepared the earlier branch, and another transaction is
+// ahead in the queue for the row.
 func TestSelfDeadlockAcrossProcesses(t *testing.T) {
 	onOwnServers(t, func(t *testing.T, e *env) {
 		callee := e.again(xa.Config{})
 		callee.tc.next = 100
 		ctx, x := e.global()
 		e.exec(ctx, credit)
-		if e.server != "MySQL" { // the tests' server has no performance_schema to tell two holders apart
+		if e.server != "MySQL" { // the MySQL test server lacks performance_schema, which is needed to distinguish two holders
 			bystander, err := e.plain.Begin()
 			require.NoError(t, err)
 			defer bystander.Rollback()
@@ -171,7 +172,8 @@ func TestSelfDeadlockOfADeferredConstraint(t *testing.T) {
 	e.rollback(x)
 }
 
-// A transaction with a prepared branch in the same table goes on waiting for others, prepared or not.
+// A statement keeps waiting for the locks of other transactions, prepared or not, even if its own global transaction
+// has a prepared branch in the same table.
 func TestWaitForAnotherTransaction(t *testing.T) {
 	onOwnServers(t, func(t *testing.T, e *env) {
 		own, f := e.breakable(xa.Config{})
@@ -181,7 +183,7 @@ func TestWaitForAnotherTransaction(t *testing.T) {
 				probes.Add(1)
 			}
 		}))
-		awaitProbes := func() { // two may prove a deadlock
+		awaitProbes := func() { // proving a deadlock may take two probes
 			probes.Store(0)
 			require.Eventually(t, func() bool { return probes.Load() > 2 }, patience, 10*time.Millisecond)
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// What PostgreSQL cannot prepare does not slip out with a branch that wrote
-// nothing, either.
+// PostgreSQL cannot prepare notifications. They must be refused even in a branch that wrote nothing, which would
+// otherwise send them by committing at once.
 func TestNotifications(t *testing.T) {
 	dsn := testenv.PostgreSQL(t)
 	e := openPostgresAt(t, dsn, xa.Config{})
@@ -59,7 +59,7 @@ func TestNotifications(t *testing.T) {
 	}
 }
 
-// Several statements in one text are one branch, whatever the first one is.
+// A query with several statements is one branch, no matter which kind of statement comes first.
 func TestSeveralStatementsInOneQuery(t *testing.T) {
 	for _, server := range testenv.MySQLServers() {
 		t.Run(server.Name, func(t *testing.T) {
@@ -115,7 +115,8 @@ func countResults(ctx context.Context, db *sql.DB, query string) (n int, err err
 	return n, rows.Err()
 }
 
-// A read-only transaction inside a global one cannot be left to write beside it.
+// Inside a global transaction, no statement may end a read-only transaction or make it writable. Later writes would
+// bypass the global transaction.
 func TestReadOnlyStaysSo(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		for _, leave := range []string{

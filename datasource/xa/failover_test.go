@@ -16,12 +16,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// failedOver is a connector to a primary. Sessions from an earlier term are on a server that takes no writes any more, and gets those of
-// the new primary late.
+// failoverConnector connects to a primary, and simulates a failover when term is incremented. Sessions from an earlier
+// term are then on a read-only server, which receives the new primary's writes late.
 type failedOver struct {
 	driver.Connector
 	term atomic.Int64
-	// aurora: there is no binary log, and a reader shows only in innodb_read_only.
+	// aurora simulates Aurora, which has no binary log, and whose readers set only innodb_read_only.
 	aurora bool
 }
 
@@ -41,7 +41,7 @@ type formerConn struct {
 
 func (c formerConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	if c.term != c.primary.term.Load() && (strings.HasPrefix(query, "XA COMMIT") || strings.HasPrefix(query, "XA ROLLBACK")) {
-		return nil, &mysql.MySQLError{Number: 1397, Message: "XAER_NOTA: Unknown XID"} // in preference to 1290
+		return nil, &mysql.MySQLError{Number: 1397, Message: "XAER_NOTA: Unknown XID"} // takes precedence over error 1290 (read-only)
 	}
 	return c.modernConn.ExecContext(ctx, query, args)
 }
@@ -59,7 +59,8 @@ func (c formerConn) QueryContext(ctx context.Context, query string, args []drive
 	return c.modernConn.QueryContext(ctx, query, args)
 }
 
-// A former primary that has not received a branch yet says that there is none. That does not mean that somebody has committed it.
+// A former primary that has not received a branch yet reports it as not found. That must not count as proof that the
+// branch is committed.
 func TestAFormerPrimaryDoesNotKnowTheBranch(t *testing.T) { testFormerPrimary(t, false) }
 
 func TestAnAuroraReaderDoesNotKnowTheBranch(t *testing.T) { testFormerPrimary(t, true) }
@@ -69,7 +70,7 @@ func testFormerPrimary(t *testing.T, aurora bool) {
 		servers := &failedOver{Connector: e.inner, aurora: aurora}
 		e.inner = servers
 		own := e.again(xa.Config{Hold: -1})
-		servers.term.Add(1) // phase two has a session of before
+		servers.term.Add(1) // the phase-two pool keeps a session from before the failover
 		ctx, x := own.global()
 		own.change(ctx, 1, 5)
 		status, err := own.connector.Resource().Commit(t.Context(), own.only(x))
@@ -81,7 +82,8 @@ func testFormerPrimary(t *testing.T, aurora bool) {
 	}))
 }
 
-// A server that is made read-only lets open transactions prepare all the same, after the new primary has got the last of its log.
+// A server that was made read-only still lets open transactions prepare, although the new primary has already received
+// the end of its log.
 func TestAFormerPrimaryPrepares(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
 		servers := &failedOver{Connector: e.inner}
@@ -104,7 +106,7 @@ func TestAFormerPrimaryPrepares(t *testing.T) {
 	}))
 }
 
-// rewriting is a connector whose queries pass through a function on their way to the server.
+// rewritingConnector is a connector that applies rewrite to each query before sending it.
 type rewriting struct {
 	driver.Connector
 	rewrite func(query string) string
@@ -127,7 +129,7 @@ func (c rewritingConn) QueryContext(ctx context.Context, query string, args []dr
 	return c.modernConn.QueryContext(ctx, c.rewrite(query), args)
 }
 
-// splitting is a connector through a proxy that sends reads to a replica, unless they lock rows.
+// withReadSplitting simulates a proxy that sends reads to a replica, unless they lock rows.
 func splitting(c driver.Connector) driver.Connector {
 	return rewriting{c, func(query string) string {
 		query = strings.ReplaceAll(query, "@@log_bin", "1")
@@ -138,7 +140,7 @@ func splitting(c driver.Connector) driver.Connector {
 	}}
 }
 
-// What XA asks about the server and its sessions is answered by the primary.
+// XA's queries about the server and its sessions must reach the primary.
 func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
 		e.inner = splitting(e.inner)
@@ -161,12 +163,12 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	}))
 }
 
-// replica is a connector to a server that takes no writes.
+// asReplica makes the server behind c look like a read-only replica.
 func replica(c driver.Connector) driver.Connector {
 	return rewriting{c, strings.NewReplacer("@@read_only", "1", "@@log_bin", "1").Replace}
 }
 
-// What only reads may also have a branch on a replica. The server is then no former primary.
+// A branch that only reads may run on a replica. The server must then not be mistaken for a former primary.
 func TestReadingOnAReplica(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
 		e.inner = replica(e.inner)
@@ -182,7 +184,8 @@ func TestReadingOnAReplica(t *testing.T) {
 	}))
 }
 
-// The session of phase one is still on a server that has become read-only. That the branch is not listed there does not end the orders.
+// The session of phase one is still open on a server that has become read-only. The branch is not listed there, but the
+// coordinator must still retry its phase-two request.
 func TestAFormerPrimaryStillHasTheSession(t *testing.T) {
 	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
 	ctx, x := e.global()

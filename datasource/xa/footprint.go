@@ -88,8 +88,8 @@ func (w *waiter) needsOwnRows(ctx context.Context) bool {
 	return found != nil
 }
 
-// blocker compares f with the footprints of the branches in among, and returns the first branch that has locked a row
-// that f needs.
+// findBlocker compares f with the footprints of the candidates, and returns the first branch that has locked a row that
+// f needs.
 func (d *mysqlDatabase) blocker(ctx context.Context, t *localTx, f footprint, among []*branch) (_ *branch, failed error) {
 	r := t.conn.res
 	if r.switchesDatabases.Load() || sqlparse.MySQL == nil {
@@ -191,6 +191,7 @@ func (s *rowSet) condition(columns [][]any) (condition string, args []any) {
 		}
 		return cmp.Or(s.Where.SQL, "TRUE"), args
 	}
+	// Build a condition such as: FALSE OR a = ? AND b = ? OR a = ? AND b = ?
 	condition = "FALSE"
 	for _, row := range s.Rows {
 		operator := " OR "

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// decider carries out the decisions of a transaction manager.
+// decider is a fake coordinator that runs phase two when the transaction manager commits or rolls back.
 type decider struct {
 	tm.Coordinator
 	e *env
@@ -37,7 +37,8 @@ func (d decider) Rollback(_ context.Context, x string) (protocol.GlobalStatus, e
 	return protocol.StatusRollbacked, nil
 }
 
-// The function debits and returns while a goroutine's local transaction has credited: both count, or neither.
+// The transaction's function debits an account and returns, while a goroutine's local transaction with the credit is
+// still open. Either both changes commit, or neither does.
 func TestRunAwaitsABranch(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		transfer := func(end func(*sql.Tx) error) error {
@@ -111,7 +112,7 @@ func TestWhatACommitAwaits(t *testing.T) {
 	})
 }
 
-// Only the database can tell that a view calls a function that writes.
+// Only the database can detect that a view calls a function that writes.
 func TestAQueryThatTheDatabaseFindsToWriteIsAWrite(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		body := "DETERMINISTIC BEGIN " + credit + "; RETURN 1; END"

@@ -39,6 +39,8 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 	if len(own) == status.holders && !status.truncated { // no other transaction could be the blocker
 		return deadlocked, nil
 	}
+
+	// Other transactions may hold locks too, so ask the server which transactions block the waiter.
 	blockers := "SELECT blocking_trx_id FROM information_schema.innodb_lock_waits WHERE requesting_trx_id = "
 	if d.dataLocks {
 		blockers = "SELECT blocking_engine_transaction_id FROM performance_schema.data_lock_waits " +
@@ -100,6 +102,7 @@ var (
 	idleThread = regexp.MustCompile(` thread id .*($|\nTrx read view|\n--------\n)`)
 )
 
+// parseInnoDBStatus parses the output of SHOW ENGINE INNODB STATUS. session is the connection id of the probed session.
 func parseStatus(report string, session int64) (s innoDBStatus) {
 	s.truncated = strings.Contains(report, "... truncated...") || !strings.Contains(report, "\nFILE I/O\n")
 	for _, entry := range strings.Split(report, "\n---TRANSACTION ")[1:] {

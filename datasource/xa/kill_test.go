@@ -21,18 +21,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// killRounds is for longer runs: make kills
+// killRounds can be raised for longer runs, as "make kills" does.
 var killRounds = flag.Int("kill-rounds", 15, "how many branches each worker of TestSessionsAreKilled has")
 
-// An operator kills sessions and statements while branches run, are prepared and
-// are finished. What Commit said holds, what was reported as failed is not
-// prepared, and nothing is left behind.
+// An operator kills sessions and statements while branches run, are prepared and are finished. The result of each
+// Commit must be true, no branch that was reported as failed may be prepared, and no prepared branch may remain at the
+// end.
 func TestSessionsAreKilled(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		const workers = 3
 		stop := make(chan struct{})
 		var killer, working sync.WaitGroup
-		var spare atomic.Int32 // phase two that was killed once goes on in peace
+		var spare atomic.Int32 // while positive, nothing is killed, so that a failed phase two can be retried
 		killer.Go(func() { e.killUntil(stop, &spare) })
 		var committed [workers]int
 		for n := range workers {
@@ -81,8 +81,8 @@ func (e *env) addOne(ctx context.Context, id int) error {
 	return tx.Commit()
 }
 
-// decide does what a coordinator does: it orders a transaction's branches until
-// they obey, but for those of which it was told that they failed.
+// decide acts as the coordinator. It repeats the phase-two request for each branch of a transaction until the request
+// succeeds. It skips branches that were reported as failed in phase one.
 func (e *env) decide(x string, commit bool, spare *atomic.Int32) {
 	r := e.connector.Resource()
 	order := r.Rollback
@@ -108,7 +108,7 @@ func (e *env) decide(x string, commit bool, spare *atomic.Int32) {
 	}
 }
 
-// killUntil kills the database's sessions, or what they do, one after the other.
+// killUntil kills random sessions or running statements of the database, one at a time, until stop is closed.
 func (e *env) killUntil(stop chan struct{}, spare *atomic.Int32) {
 	list := "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()"
 	ways := []string{"KILL %d", "KILL QUERY %d"}
@@ -137,7 +137,7 @@ func (e *env) killUntil(stop chan struct{}, spare *atomic.Int32) {
 		}
 		assert.NoError(e.t, errors.Join(rows.Err(), rows.Close()))
 		if len(ids) > 0 && spare.Load() == 0 {
-			_, _ = killer.Exec(fmt.Sprintf(ways[rand.IntN(2)], ids[rand.IntN(len(ids))])) // it may have gone
+			_, _ = killer.Exec(fmt.Sprintf(ways[rand.IntN(2)], ids[rand.IntN(len(ids))])) // the session may have ended already
 		}
 	}
 }

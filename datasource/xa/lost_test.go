@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// ending is a connector whose connections end in a way of their own.
+// closeHookConnector is a connector whose connections call end instead of closing normally.
 type ending struct {
 	driver.Connector
 	end func(driver.Conn) error
@@ -40,7 +40,7 @@ type endingConn struct {
 
 func (c endingConn) Close() error { return c.connector.end(c.modernConn) }
 
-// unplugged is a connector whose connections end without a word to the server, as when a machine loses power.
+// unplugged returns a connector whose connections close without notifying the server, as when a machine loses power.
 func unplugged(t *testing.T, c driver.Connector) driver.Connector {
 	return ending{c, func(inner driver.Conn) error {
 		t.Cleanup(func() { _ = inner.Close() }) // the server may have ended it
@@ -48,8 +48,8 @@ func unplugged(t *testing.T, c driver.Connector) driver.Connector {
 	}}
 }
 
-// A server may take hours to notice that the machine at the other end of a session is gone. What was prepared there is finished all the
-// same: by another process, and by the same one if only the connection was lost.
+// A server may take hours to notice that the client's machine is gone. A branch that the session has prepared must
+// still be finished: by another process, or by the same process if only the connection was lost.
 func TestSessionsThatTheServerKeeps(t *testing.T) {
 	onMySQL(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
 		reachable := e.inner
@@ -68,7 +68,8 @@ func TestSessionsThatTheServerKeeps(t *testing.T) {
 	})
 }
 
-// The answer to XA COMMIT is lost with the connection, and the server keeps the session, or another server has taken its place.
+// The response to XA COMMIT is lost together with the connection. Then either the server keeps the session, or another
+// server has replaced it.
 func TestLostCommit(t *testing.T) {
 	for _, replaced := range []bool{false, true} {
 		testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
@@ -92,7 +93,7 @@ func TestLostCommit(t *testing.T) {
 			})
 			want := protocol.BranchPhaseTwoCommitted
 			if replaced {
-				want = protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable // the coordinator gives up one day
+				want = protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable // the coordinator eventually stops retrying
 			}
 			require.Eventually(t, func() bool {
 				status, _ := broken.connector.Resource().Commit(t.Context(), broken.only(x))
@@ -103,7 +104,7 @@ func TestLostCommit(t *testing.T) {
 	}
 }
 
-// A connection is closed with a branch open, while the branch is told to roll back.
+// A rollback request arrives for an open branch while its connection is being closed.
 func TestCloseDuringRollback(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		ordered := make(chan struct{})
@@ -117,7 +118,7 @@ func TestCloseDuringRollback(t *testing.T) {
 		own, f := e.breakable(xa.Config{})
 		f.set(func(query string, run func() error) error {
 			if strings.HasPrefix(query, "KILL QUERY") || strings.Contains(query, "pg_cancel_backend") {
-				close(ordered) // the order has found the session in use
+				close(ordered) // the rollback request has found the session in use
 			}
 			return run()
 		})
@@ -135,8 +136,8 @@ func TestCloseDuringRollback(t *testing.T) {
 	})
 }
 
-// An order to roll back waits for a connection. When it gets one, the branch has ended, and its session may work for others: nothing
-// is interrupted there.
+// A rollback request waits for a connection in order to interrupt the branch. When it gets the connection, the branch
+// has ended, and its session may be running other work. So the request must not interrupt that session.
 func TestLateInterruption(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		wanted := make(chan struct{})
@@ -182,7 +183,7 @@ func TestLateInterruption(t *testing.T) {
 	})
 }
 
-// waiting is a connector whose connections call a function before they are used again.
+// resetHookConnector is a connector whose connections call reset before they are reused.
 type waiting struct {
 	driver.Connector
 	reset func()
@@ -206,7 +207,8 @@ func (c waitingConn) ResetSession(ctx context.Context) error {
 	return c.modernConn.ResetSession(ctx)
 }
 
-// Somebody reads rows for as long as he likes. The rollback of his transaction does not wait for him, nor do others who want the rows.
+// The application keeps rows open indefinitely. Neither the rollback of its transaction nor other writers of those rows
+// must wait for it.
 func TestRollbackDoesNotWaitForReaders(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -229,8 +231,8 @@ func TestRollbackDoesNotWaitForReaders(t *testing.T) {
 	})
 }
 
-// MySQL loses a branch that is rolled back in the last moment of its XA PREPARE, and keeps its locks. The moment cannot be prolonged, so
-// the session runs another statement that looks the same to others.
+// If a branch is rolled back in the last moment of its XA PREPARE, MySQL forgets the branch but keeps its locks. A test
+// cannot prolong that moment, so the session runs another statement that looks the same to other sessions.
 func TestNoRollbackDuringPrepare(t *testing.T) {
 	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
 	var queries []string

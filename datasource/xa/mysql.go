@@ -37,9 +37,9 @@ type mysqlDatabase struct {
 	detaches bool
 	// dataLocks is true if lock waits are listed in performance_schema, as in MySQL 8.
 	dataLocks bool
-	// flushes is true if the user has the privilege to flush InnoDB's log. Otherwise logDelay is the longest time until
-	// the server flushes the log by itself.
-	flushes  bool
+	// flushes is true if the user has the privilege to flush InnoDB's log.
+	flushes bool
+	// logDelay is the longest time until the server flushes InnoDB's log by itself.
 	logDelay time.Duration
 	// replicated is true if the server may have replicas, and so a failover is possible.
 	replicated bool
@@ -57,17 +57,20 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 	if oldest := d.oldest(); older(version, oldest) {
 		return fmt.Errorf("%w: the server is %s, which forgets a prepared branch when its session ends: XA needs MySQL 5.7.7 or MariaDB 10.5 at least", ErrNotSupported, version)
 	}
+
 	rows, err := s.query(ctx, "SHOW VARIABLES LIKE 'xa_detach_on_prepare'")
 	if err != nil {
 		return fmt.Errorf("ask for xa_detach_on_prepare: %w", err)
 	}
 	d.detaches = len(rows) == 1 && strings.EqualFold(text(rows[0][1]), "ON")
+
 	seconds, err := queryInt(ctx, s, "SELECT @@innodb_flush_log_at_timeout")
 	if err != nil {
 		return fmt.Errorf("ask for innodb_flush_log_at_timeout: %w", err)
 	}
 	d.logDelay = time.Duration(seconds)*time.Second + logSlack
 	d.flushes = s.exec(ctx, flushLog) == nil
+
 	log, err := queryInt(ctx, s, "SELECT @@log_bin")
 	if err != nil {
 		return fmt.Errorf("ask for log_bin: %w", err)
@@ -78,6 +81,7 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 		return fmt.Errorf("ask for aurora_version: %w", err)
 	}
 	d.replicated = log != 0 || len(aurora) > 0
+
 	if _, err := d.prepared(ctx, s); err != nil {
 		return fmt.Errorf("%w: XA RECOVER: %w; grant the user XA_RECOVER_ADMIN", ErrNotSupported, err)
 	}
@@ -92,7 +96,7 @@ func (d *mysqlDatabase) oldest() string {
 	return "5.7.7"
 }
 
-// older reports whether version, such as "10.11.6-MariaDB-1", is lower than the version than.
+// isOlderVersion reports whether version, such as "10.11.6-MariaDB-1", is lower than minimum.
 func older(version, than string) bool {
 	version, _, _ = strings.Cut(version, "-")
 	have := strings.Split(version, ".")
@@ -203,11 +207,11 @@ func (d *mysqlDatabase) start(ctx context.Context, s querier, n name, opts drive
 func startStatement(n name) string { return "XA START " + n.text(schema.MySQL) }
 func endStatement(n name) string   { return "XA END " + n.text(schema.MySQL) }
 
-// prepareStatement returns the exact text that prepare sends. released searches the process list for the same text.
+// prepareStatement returns the exact text that prepare sends. isReleased searches the process list for the same text.
 func prepareStatement(n name) string { return "XA PREPARE " + n.text(schema.MySQL) }
 
-// prepare ends and prepares the branch. It never returns readOnly, because the server also prepares a branch that wrote
-// nothing.
+// prepare ends and prepares the branch. It never returns prepareReadOnly, because the server also prepares a branch
+// that wrote nothing.
 //
 // Unlike COMMIT, XA PREPARE succeeds on a server that became read-only during the transaction. The new primary may then
 // lack the branch, so prepare checks afterwards that the server is writable.
@@ -358,7 +362,8 @@ func (d *mysqlDatabase) prepared(ctx context.Context, s querier) ([]name, error)
 	return names, nil
 }
 
-// nameOfRecovered parses a row of XA RECOVER. ok is false if the name does not have Seata's format.
+// nameOfRecovered parses a row of XA RECOVER. ok is false if the name does not have Seata's format. The columns are the
+// format id, the length of the XID, the length of the qualifier, and the XID followed by the qualifier.
 func nameOfRecovered(row []any) (n name, ok bool) {
 	if len(row) != 4 || text(row[0]) != strconv.Itoa(formatID) {
 		return name{}, false

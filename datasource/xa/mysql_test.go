@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// shortAnswers is a proxy that answers with the first column only.
+// shortAnswers simulates a proxy that returns only the first column of each row.
 type shortAnswers struct{ querier }
 
 func (shortAnswers) query(context.Context, string) ([][]any, error) { return [][]any{{int64(7)}}, nil }

@@ -10,8 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// The names are Java's, byte for byte: XABranchXid in MySQL's form, and
-// pgjdbc's RecoveredXid.
+// Branch names must match Java's byte for byte: XABranchXid on MySQL, and pgjdbc's RecoveredXid on PostgreSQL.
 func TestNames(t *testing.T) {
 	n := name{"127.0.0.1:8091:1", 7}
 	assert.Equal(t, "X'3132372e302e302e313a383039313a31',X'2d37',9752", n.text(schema.MySQL))

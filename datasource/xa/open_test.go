@@ -16,8 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// answering is a connector whose server gives one answer for texts that contain
-// a word.
+// answering is a connector that returns a fixed row, answer, for every query that contains word.
 type answering struct {
 	driver.Connector
 	word   string
@@ -44,7 +43,7 @@ func (c answeringConn) QueryContext(ctx context.Context, query string, args []dr
 	return &answer{row: c.a.answer}, nil
 }
 
-// answer is one row.
+// answer is a result set with one row.
 type answer struct {
 	row  []driver.Value
 	read bool
@@ -61,8 +60,7 @@ func (a *answer) Next(dest []driver.Value) error {
 	return nil
 }
 
-// A database that cannot prepare transactions is refused when it is opened, with
-// what to change.
+// Open refuses a database that cannot prepare transactions, and the error says how to fix that.
 func TestUnfitDatabases(t *testing.T) {
 	open := func(inner driver.Connector, d schema.Dialect) error {
 		_, err := xa.Open(t.Context(), inner, xa.Config{Dialect: d, Coordinator: &coordinator{}, ResourceID: "x"})
@@ -92,8 +90,8 @@ func TestUnfitDatabases(t *testing.T) {
 	}
 }
 
-// MySQL 8 shows prepared branches to privileged users only; without them nobody
-// could tell a branch that is held from one that is finished.
+// MySQL 8 shows prepared branches only to privileged users. Without that list, Qiao could not distinguish a branch that
+// is attached to a session from a finished branch.
 func TestRecoverIsDenied(t *testing.T) {
 	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
 	user := "u" + strings.ToLower(rand.Text()[:12])

@@ -33,6 +33,7 @@ const (
 	// heldWait is how long to wait for a session to release its prepared branch, for example while the session is being
 	// closed.
 	heldWait = 2 * time.Second
+	// pollWait is the interval between checks while waiting for phase one or for a session.
 	pollWait = 10 * time.Millisecond
 )
 
@@ -69,9 +70,9 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 	return r.end(ctx, b, rollbackOutcome)
 }
 
-// end carries out a phase-two request, which identifiers here call an "order". It first makes sure that phase one is
-// not running in this process. Then it finishes the branch on the session that prepared it, if that session is held,
-// and otherwise on a session of the phase-two pool.
+// runPhaseTwo carries out a phase-two request. It first makes sure that phase one is not running in this process. Then
+// it finishes the branch on the session that prepared it, if that session is held, and otherwise on a session of the
+// phase-two pool.
 func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protocol.BranchStatus, error) {
 	n := name{order.XID, order.ID}
 	r.budget.Watch(r.server)
@@ -262,8 +263,8 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 // seems to succeed, but keeps its locks.
 const detachWait = 300 * time.Millisecond
 
-// findOrigin reports whether the session of phase one still exists. It skips the query if k makes it unnecessary. When
-// it returns gone, another session may safely finish the branch.
+// findOrigin reports whether the session of phase one still exists. It skips the query if the local state makes it
+// unnecessary. When it returns sessionGone, another session may safely finish the branch.
 func (r *Resource) findOrigin(ctx context.Context, s querier, order rm.Branch, k localState) (presence, error) {
 	if k.impossible {
 		return gone, nil
@@ -324,8 +325,8 @@ func (r *Resource) finishIfReleased(ctx context.Context, s querier, n name, from
 	return r.listed(ctx, s, n)
 }
 
-// listed reports whether the database lists the branch as prepared. For the convenience of finishIfReleased, its error
-// is errNotFound when the query succeeds.
+// isListed reports whether the database lists the branch as prepared. For the convenience of finishIfReleased, its
+// error is errNotFound when the query succeeds.
 func (r *Resource) listed(ctx context.Context, s querier, n name) (bool, error) {
 	names, err := r.db.prepared(ctx, s)
 	if err != nil {

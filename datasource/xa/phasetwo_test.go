@@ -23,12 +23,12 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// faulty is a connector whose sessions break on request.
+// faulty is a connector with hooks through which tests make its sessions fail.
 type faulty struct {
 	driver.Connector
-	// around is called for each text that is executed without arguments.
+	// around wraps each statement that is executed without arguments. It calls run to execute the statement.
 	around atomic.Pointer[func(query string, run func() error) error]
-	// asking is called before each query.
+	// beforeQuery is called before each query.
 	asking atomic.Pointer[func(query string)]
 }
 
@@ -77,7 +77,7 @@ func (c faultyConn) QueryContext(ctx context.Context, query string, args []drive
 
 var errBroke = errors.New("the connection broke")
 
-// breakable wraps the database again, so that its sessions can break.
+// breakable opens the database again through a faulty connector.
 func (e *env) breakable(cfg xa.Config) (*env, *faulty) {
 	e.t.Helper()
 	f := &faulty{Connector: e.inner}
@@ -87,13 +87,13 @@ func (e *env) breakable(cfg xa.Config) (*env, *faulty) {
 	return other, f
 }
 
-// isPrepare tells the text that prepares a branch.
+// isPrepare reports whether query is the SQL that prepares a branch.
 func isPrepare(query string) bool {
 	return strings.HasPrefix(query, "XA PREPARE") || strings.HasPrefix(query, "SAVEPOINT qiao")
 }
 
-// The answer to PREPARE is lost, before or after it was carried out. The branch
-// is found and rolled back, and the caller told so.
+// The connection breaks during PREPARE, before or after the server has executed it. The branch is looked up and rolled
+// back, and the caller's error says so.
 func TestLostPrepare(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		for _, carriedOut := range []bool{true, false} {
@@ -126,8 +126,8 @@ func TestLostPrepare(t *testing.T) {
 	})
 }
 
-// A server that is shut down may answer PREPARE with an error after it was carried out, as may a proxy that has lost the server. The
-// branch is found and rolled back all the same.
+// A server that is shutting down may return an error for a PREPARE that it has executed. So may a proxy that has lost
+// the server. The branch must still be found and rolled back.
 func TestStoppedPrepare(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		var stopped error = &mysql.MySQLError{Number: 1053, Message: "Server shutdown in progress"}
@@ -158,8 +158,8 @@ func TestStoppedPrepare(t *testing.T) {
 	})
 }
 
-// The database does not answer at all: the outcome is unknown, and phase two
-// settles it. Nothing is reported, or the branch would stay prepared for ever.
+// If the database stops responding, the outcome of the prepare is unknown, and phase two resolves it. The branch must
+// not be reported as failed, or it would stay prepared forever.
 func TestUnknownPrepare(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		broken, f := e.breakable(xa.Config{})
@@ -192,8 +192,8 @@ func TestUnknownPrepare(t *testing.T) {
 	})
 }
 
-// A branch is prepared by one process and finished by another. Where it belongs
-// to its session, only after that has been closed.
+// One process prepares a branch, and another finishes it. If the branch stays attached to its session, that works only
+// after the session has been closed.
 func TestAnotherProcess(t *testing.T) {
 	onWith(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
 		other := e.again(xa.Config{})
@@ -204,7 +204,7 @@ func TestAnotherProcess(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
 		assert.Equal(t, "105 100 100", e.balances())
-		e.commit(x) // the order is repeated where phase one was
+		e.commit(x) // the request is repeated in the process that ran phase one
 		other.clean()
 		e.clean()
 	})
@@ -230,7 +230,8 @@ func TestAnotherProcessWhileTheSessionIsHeld(t *testing.T) {
 	})
 }
 
-// A process that stands still after it has seen the session looks again before it gives up.
+// If a process is paused after it has seen the session of phase one, it must look for the session again before it gives
+// up.
 func TestAnOrderOutlastsItsWaitForTheSession(t *testing.T) {
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
 		other, f := e.breakable(xa.Config{})
@@ -253,7 +254,7 @@ func TestAnOrderOutlastsItsWaitForTheSession(t *testing.T) {
 	})
 }
 
-// A session is not held for ever.
+// A held session is closed after Config.Hold, so that another process can finish its branch.
 func TestHoldEnds(t *testing.T) {
 	onMySQL(t, xa.Config{Hold: 50 * time.Millisecond}, func(t *testing.T, e *env) {
 		other := e.again(xa.Config{})
@@ -269,8 +270,8 @@ func TestHoldEnds(t *testing.T) {
 	})
 }
 
-// A process dies: its sessions end, and another one is told to roll back what
-// was prepared, what was not, and what was only registered.
+// A process dies, and its sessions end. Another process receives the rollback requests for its branches, whether they
+// were prepared, still running or only registered.
 func TestTheProcessDied(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		dead := e.again(xa.Config{})
@@ -322,8 +323,7 @@ func TestTheProcessDied(t *testing.T) {
 	})
 }
 
-// Branches of Java's have no origin: the database not knowing them proves
-// nothing.
+// Java's branches have no origin. If the database does not know such a branch, that does not prove that it is finished.
 func checkBranchesOfOthers(t *testing.T, e *env) {
 	_, x := e.global()
 	b := rm.Branch{XID: x, ID: 7, Type: protocol.TypeXA}
@@ -336,7 +336,7 @@ func checkBranchesOfOthers(t *testing.T, e *env) {
 	assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, status)
 }
 
-// A rollback takes the local transaction from its owner, wherever that is.
+// A rollback request aborts the local transaction at any point of phase one.
 func TestRollbackDuringPhaseOne(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
 		t.Run("before the registration is answered", func(t *testing.T) {
@@ -352,12 +352,12 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 					ordered <- err
 				}()
 				<-started
-				time.Sleep(50 * time.Millisecond) // most likely the order waits now
+				time.Sleep(50 * time.Millisecond) // the rollback request is most likely waiting by then
 			}
 			ctx, x := e.global()
 			_, err := e.db.ExecContext(ctx, "UPDATE account SET balance = 0")
 			e.tc.registered = nil
-			if err != nil { // else the order came after the statement
+			if err != nil { // otherwise the rollback request arrived after the statement
 				require.ErrorIs(t, err, rm.ErrNotActive)
 			}
 			require.NoError(t, <-ordered)
@@ -429,7 +429,8 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 	})
 }
 
-// A rollback may interrupt the start or the prepare of a branch as well as a statement, and the caller learns the same.
+// A rollback request may interrupt XA START or XA PREPARE. The caller gets the same error as for an interrupted
+// statement.
 func TestRollbackInterruptsStartOrPrepare(t *testing.T) {
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
 		interrupted := &mysql.MySQLError{Number: 1317, Message: "Query execution was interrupted"}
@@ -456,8 +457,8 @@ func TestRollbackInterruptsStartOrPrepare(t *testing.T) {
 	})
 }
 
-// A commit that comes while phase one runs is a mistake of somebody's; it is
-// asked for again.
+// A commit request that arrives during phase one is a mistake. It fails as retryable, so that the coordinator sends it
+// again.
 func checkCommitDuringPhaseOne(t *testing.T, e *env) {
 	ctx, x := e.global()
 	tx, err := e.db.BeginTx(ctx, nil)
@@ -473,8 +474,8 @@ func checkCommitDuringPhaseOne(t *testing.T, e *env) {
 	e.clean()
 }
 
-// The coordinator waits for a branch to appear, but not for ever: one that took
-// longer is never left prepared.
+// The coordinator waits only a limited time for a branch to appear. So a branch that exceeds BranchTimeout must never
+// stay prepared.
 func TestBranchTimeout(t *testing.T) {
 	const allowed, tooLong = 200 * time.Millisecond, 250 * time.Millisecond
 	on(t, func(t *testing.T, e *env) {
@@ -489,7 +490,7 @@ func TestBranchTimeout(t *testing.T) {
 		assert.Equal(t, protocol.BranchPhaseOneFailed, slow.tc.reported(slow.only(x).ID))
 		slow.clean()
 
-		// PREPARE itself takes long: its answer, or the way to the database.
+		// PREPARE itself is slow: either its response or its request is delayed.
 		for _, answered := range []bool{true, false} {
 			f.set(func(query string, run func() error) error {
 				if !isPrepare(query) {
@@ -514,8 +515,8 @@ func TestBranchTimeout(t *testing.T) {
 	})
 }
 
-// The held session breaks while it commits, with the commit done or not. The
-// order is carried out all the same, and told truly.
+// The held session breaks during XA COMMIT, before or after the server has executed it. The commit request must still
+// succeed, and report the true status.
 func TestHeldSessionBreaks(t *testing.T) {
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
 		for _, carriedOut := range []bool{true, false} {
@@ -542,7 +543,7 @@ func TestHeldSessionBreaks(t *testing.T) {
 	})
 }
 
-// Operators finish what the coordinator does not.
+// Operators can use the SQL from InDoubt to finish branches that the coordinator does not finish.
 func TestInDoubt(t *testing.T) {
 	onWith(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
 		ctx, x := e.global()
@@ -566,8 +567,8 @@ func TestInDoubt(t *testing.T) {
 	})
 }
 
-// While a session ends, the server neither lets its branch be finished nor lists
-// it. A branch is never told finished for that.
+// While a session is ending, the server neither lists its branch nor lets another session finish it. The branch must
+// not be reported as finished for that reason.
 func TestOrdersWhileSessionsEnd(t *testing.T) {
 	onMySQL(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
 		const callers, each = 3, 10
@@ -601,7 +602,8 @@ func TestOrdersWhileSessionsEnd(t *testing.T) {
 	})
 }
 
-// A branch failed, and nobody told the coordinator. Another process finds out that the session of phase one works on it no more.
+// A branch has failed, but the coordinator has not received the report. Another process can see that the session of
+// phase one has stopped working on the branch.
 func TestAnotherProcessForABranchThatFailed(t *testing.T) {
 	e := openPostgres(t, xa.Config{})
 	ctx, x := e.global()

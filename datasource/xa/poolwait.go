@@ -17,9 +17,10 @@ import (
 // askAfter is how long a statement must have run before the database is queried for its blockers.
 const askAfter = 2 * time.Millisecond
 
-// occupy runs a statement under the watch of package poolwatch, which detects deadlocks between row locks and a limited
-// connection pool. In such a deadlock all connections wait for rows, and the transaction that holds the rows waits for
-// a connection. If poolwatch picks this statement as the victim, occupy cancels it to free its connection.
+// runWithPoolWatch runs a statement under the watch of package poolwatch, which detects deadlocks between row locks and
+// a limited connection pool. In such a deadlock all connections wait for rows, and the transaction that holds the rows
+// waits for a connection. If poolwatch picks this statement as the victim, the statement is cancelled to free its
+// connection.
 func (t *localTx) occupy(ctx context.Context, st *statement, work func() error) (err error) {
 	r := t.conn.res
 	running, stop := context.WithCancel(ctx)

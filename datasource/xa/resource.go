@@ -88,6 +88,8 @@ type Connector struct {
 	inner driver.Connector
 	res   *Resource
 
+	// stop ends the goroutine that closes expired sessions, and running waits for it. stop is nil if there is no such
+	// goroutine.
 	stop     context.CancelFunc
 	running  sync.WaitGroup
 	closing  sync.Once
@@ -127,8 +129,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	return c, nil
 }
 
-// prepare does the part of Open that needs the database: it checks the server and starts watching for failovers. It is
-// unrelated to XA PREPARE.
+// initialize does the part of Open that needs the database: it checks the server and starts watching for failovers.
 func (r *Resource) prepare(ctx context.Context, warnings *slog.Logger) error {
 	err := r.check(ctx)
 	if errors.Is(err, errGalera) && r.opensOnGalera() {
@@ -316,7 +317,7 @@ func ignoreDone(err error) error {
 // pooled implements querier for a connection of a sql.DB.
 type pooled struct {
 	conn *sql.Conn
-	// scripts is a copy of Resource.scripts.
+	// useScripts is a copy of Resource.useScripts.
 	scripts bool
 }
 

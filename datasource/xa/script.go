@@ -18,7 +18,7 @@ import (
 // This file saves round trips to MySQL by sending several statements in one query, called a script. See "Round trips"
 // in DESIGN.md.
 
-// checkScripts tests whether scripts reach the server intact, and sets r.scripts if they can be used.
+// checkScripts tests whether scripts reach the server intact, and sets r.useScripts if they can be used.
 func (r *Resource) checkScripts(ctx context.Context) {
 	c, err := r.pool.Conn(ctx)
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *session) bind(ctx context.Context, st *statement) (pipeline.Bound, bool
 }
 
 // execBound runs a bound write, preceded by XA START in the same round trip if the branch has not started yet. If the
-// session turns out not to support binding, execBound calls alone, which runs the write separately.
+// session turns out not to support binding, execBound calls runUnbound, which runs the write separately.
 func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.Bound, alone func() error) (err error) {
 	var start []string
 	if !t.open {

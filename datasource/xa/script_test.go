@@ -22,13 +22,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// wire stands between the driver and a MySQL server.
+// wire intercepts the traffic between the driver and a MySQL server.
 type wire struct {
-	// edit changes each text on its way.
+	// edit changes each query before it is sent.
 	edit atomic.Pointer[func(string) string]
-	// lose is a part of the texts whose answers are lost.
+	// lose selects queries by a substring. The responses to these queries are lost.
 	lose atomic.Pointer[string]
-	// branch is the connection that has sent XA START last.
+	// branch is the connection that most recently sent XA START.
 	branch atomic.Pointer[wireConn]
 }
 
@@ -138,7 +138,7 @@ func TestRoundTripsOfPhaseOne(t *testing.T) {
 	}
 }
 
-// Whichever part of the first text fails, the next statement is in the branch or is refused.
+// No matter which statement of the first script fails, the next statement either runs in the branch or is refused.
 func TestFirstTextFails(t *testing.T) {
 	onWire(t, "0", func(t *testing.T, e *env, w *wire) {
 		for _, fault := range [][]string{{"`account`", "missing"}, {"; SET @", " nonsense; SET @"}, {"; SET @", " # SET @"}} {
@@ -191,7 +191,7 @@ func TestLastTextFails(t *testing.T) {
 	})
 }
 
-// Every way to the server starts the branch first.
+// The branch is started before its first statement, no matter how that statement is sent.
 func TestEveryFirstStatementIsInTheBranch(t *testing.T) {
 	const write = "UPDATE account SET balance = 0"
 	onWire(t, "0", func(t *testing.T, e *env, _ *wire) {
@@ -218,7 +218,7 @@ func TestEveryFirstStatementIsInTheBranch(t *testing.T) {
 	})
 }
 
-// A write in a branch has the result that it has without Qiao.
+// A write in a branch has the same result as it has without Qiao.
 func TestBoundWrites(t *testing.T) {
 	for _, charset := range []string{"utf8mb4", "latin1"} {
 		t.Run(charset, func(t *testing.T) { compareBoundWrites(t, charset) })
@@ -231,7 +231,7 @@ func compareBoundWrites(t *testing.T, charset string) {
 		e.exec(t.Context(), "INSERT INTO item VALUES (1, 12345678901234567.89, 'a', NOW()), (2, 3, 'b', NOW())")
 		for _, db := range []*sql.DB{e.db, e.plain} {
 			db.SetMaxOpenConns(1)
-			_, err := db.Exec("SET character_set_connection = " + charset) // to which literals are converted
+			_, err := db.Exec("SET character_set_connection = " + charset) // the server converts literals to this character set
 			require.NoError(t, err)
 		}
 		for query, args := range map[string][]any{
@@ -255,7 +255,7 @@ func compareBoundWrites(t *testing.T, charset string) {
 			outcome := func(tx *sql.Tx) []any {
 				defer tx.Rollback()
 				result, err := tx.Exec(query, args...)
-				const wrongArgumentCount = 1210 // which database/sql reports without a number
+				const wrongArgumentCount = 1210 // database/sql reports this error without a number
 				if wrap.MySQLNumber(err) == wrongArgumentCount {
 					return []any{uint16(0)}
 				} else if err != nil {

@@ -28,16 +28,16 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// patience ends a test that hangs.
+// testTimeout limits each wait, so that a test fails instead of hanging.
 const patience = time.Minute
 
-// coordinator is a small TC in memory: it knows resources and branches.
+// coordinator is a small in-memory coordinator that records branches and their reports.
 type coordinator struct {
 	mu       sync.Mutex
 	branches []rm.Branch
 	reports  []rm.Report
 	next     int64
-	// registered is called after a branch has its id, before the caller knows it.
+	// registered is called after a branch has received its id, and before RegisterBranch returns.
 	registered func(rm.Branch)
 	refuse     error
 }
@@ -72,7 +72,7 @@ func (c *coordinator) CheckLocks(context.Context, string, protocol.BranchType, s
 	return nil
 }
 
-// reported is the last status reported for a branch.
+// reported returns the last status that was reported for a branch.
 func (c *coordinator) reported(id int64) protocol.BranchStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,7 +84,7 @@ func (c *coordinator) reported(id int64) protocol.BranchStatus {
 	return protocol.BranchUnknown
 }
 
-// of lists the branches of a transaction.
+// branchesOf lists the branches of a transaction.
 func (c *coordinator) of(x string) (branches []rm.Branch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +96,7 @@ func (c *coordinator) of(x string) (branches []rm.Branch) {
 	return branches
 }
 
-// take is of, and forgets the branches.
+// take is like branchesOf, but also forgets the branches.
 func (c *coordinator) take(x string) []rm.Branch {
 	branches := c.of(x)
 	c.mu.Lock()
@@ -105,7 +105,7 @@ func (c *coordinator) take(x string) []rm.Branch {
 	return branches
 }
 
-// env is one database: db takes part by XA, plain does not.
+// env is a test database with two pools: db uses XA, and plain does not.
 type env struct {
 	t         *testing.T
 	dialect   schema.Dialect
@@ -117,7 +117,7 @@ type env struct {
 	next      int
 }
 
-// on runs a test on each database.
+// onEachDatabase runs a test on each kind of database.
 func on(t *testing.T, test func(t *testing.T, e *env)) { onWith(t, xa.Config{}, test) }
 
 func onWith(t *testing.T, cfg xa.Config, test func(t *testing.T, e *env)) {
@@ -127,7 +127,8 @@ func onWith(t *testing.T, cfg xa.Config, test func(t *testing.T, e *env)) {
 	testenv.Together(t, parts)
 }
 
-// onMySQL runs a test where a prepared branch belongs to its session, as on MySQL before 8.0.29 always.
+// onMySQL runs a test on MariaDB and MySQL, set up so that a prepared branch stays attached to its session, as it
+// always does on MySQL before 8.0.29.
 func onMySQL(t *testing.T, cfg xa.Config, test func(t *testing.T, e *env)) {
 	t.Helper()
 	attached := func(t testing.TB) string { return testenv.MySQL(t) + "?xa_detach_on_prepare=OFF" }
@@ -209,7 +210,7 @@ func (e *env) use(inner driver.Connector, cfg xa.Config) {
 	})
 }
 
-// rollBackAll ends what a test left prepared, so that the database can be dropped.
+// rollBackAll rolls back the branches that a test has left prepared, so that the database can be dropped.
 func (e *env) rollBackAll() {
 	left, err := xa.InDoubt(context.Background(), e.plain, e.dialect)
 	require.NoError(e.t, err)
@@ -236,7 +237,7 @@ func (e *env) exec(ctx context.Context, statement string) {
 	require.NoError(e.t, err, statement)
 }
 
-// change updates an account in a local transaction that is a branch, prepared.
+// change adds delta to an account's balance in a new branch, and prepares the branch.
 func (e *env) change(ctx context.Context, id, delta int) {
 	e.t.Helper()
 	tx, err := e.db.BeginTx(ctx, nil)
@@ -261,7 +262,7 @@ func (e *env) balances() string {
 	return strings.Join(all, " ")
 }
 
-// only is the one branch of a transaction.
+// onlyBranch returns the branch of a transaction, and fails the test unless there is exactly one.
 func (e *env) only(x string) rm.Branch {
 	e.t.Helper()
 	branches := e.tc.of(x)
@@ -300,7 +301,7 @@ func (e *env) inDoubt(x string) (ids []int64) {
 	return ids
 }
 
-// awaitSessionsEnd returns when no session has a transaction.
+// awaitSessionsEnd waits until no session has an open transaction.
 func (e *env) awaitSessionsEnd() {
 	e.t.Helper()
 	require.Eventually(e.t, func() bool {
@@ -309,8 +310,7 @@ func (e *env) awaitSessionsEnd() {
 	}, patience, 10*time.Millisecond, "a session is inside a transaction")
 }
 
-// clean sees that no connection of the pool is in a transaction, and that no
-// lock is left.
+// requireClean checks that no connection of the pool is in a transaction, and that no lock is left.
 func (e *env) clean() {
 	e.t.Helper()
 	e.awaitSessionsEnd()

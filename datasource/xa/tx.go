@@ -38,7 +38,7 @@ type localTx struct {
 	guard  *atGuard
 	// began is when the branch was registered, or shortly before.
 	began time.Time
-	// open is set once the session has entered the branch's database transaction.
+	// started is set once the session has entered the branch's database transaction.
 	open bool
 	// ended is set once the session has left that transaction. If it was aborted, abortCause is the error for later
 	// calls.
@@ -58,7 +58,7 @@ type localTx struct {
 	changed bool
 }
 
-// beginLocal begins an explicit local transaction. It is a branch of global transaction x, unless x is "" or the
+// beginLocal begins an explicit local transaction. It is a branch of global transaction xid, unless xid is "" or the
 // transaction is read-only.
 func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, first *statement) (*localTx, error) {
 	if x != "" && !opts.ReadOnly {
@@ -76,7 +76,7 @@ func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, 
 	return t, nil
 }
 
-// join makes an unused plain transaction part of global transaction x. It rolls t back and begins t.joined in its
+// join makes an unused plain transaction part of global transaction xid. It rolls t back and begins t.joined in its
 // place, because MySQL cannot turn an open transaction into a branch.
 func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 	c := t.conn
@@ -95,9 +95,9 @@ func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 	return err
 }
 
-// begin begins a branch of global transaction x. It looks up the session's identity, registers the branch with the
-// coordinator, and starts it in the database, unless that can wait for the first statement. first is the branch's first
-// statement, or nil if that is not known yet.
+// beginBranch begins a branch of global transaction xid. It looks up the session's identity, registers the branch with
+// the coordinator, and starts it in the database, unless that can wait for the first statement. first is the branch's
+// first statement, or nil if that is not known yet.
 //
 // After an error the session is either unchanged or marked as broken.
 func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first *statement) (_ *localTx, err error) {
@@ -127,6 +127,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.at == nil {
@@ -140,6 +141,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if err != nil {
 		return nil, err
 	}
+
 	t.guard = apart
 	t.began = time.Now()
 	t.open = opened
@@ -154,6 +156,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	}
 	t.branch.name.id = id
 	t.caller.Registered()
+
 	// XA START is normally sent together with the first statement. Send it now if the session cannot run scripts, or if
 	// setting the isolation level or the guard's queries need separate statements.
 	if c.scripter == nil || opts.Isolation != 0 || t.guard != nil {
@@ -199,6 +202,7 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 		}
 		return work()
 	}
+
 	if err := t.usable(ctx); err != nil {
 		return err
 	}
@@ -232,8 +236,8 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	return nil
 }
 
-// usable returns nil if the branch may continue, and otherwise the reason why it was aborted. If a rollback request has
-// arrived and no rows are open, usable first rolls the branch back. The caller holds the session's mutex.
+// checkAborted returns nil if the branch may continue, and otherwise the reason why it was aborted. If a rollback
+// request has arrived and no rows are open, it first rolls the branch back. The caller holds the session's mutex.
 func (t *localTx) usable(ctx context.Context) error {
 	if !t.ended && t.branch.doomed.Load() && t.conn.reading == 0 {
 		t.undo(ctx)
@@ -302,6 +306,7 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	if t.elapsed() > r.cfg.BranchTimeout {
 		return t.failed(ctx, t.tooLate())
 	}
+
 	// Ignore the caller's cancellation, so that the prepare is not interrupted halfway.
 	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.BranchTimeout)
 	defer cancel()
@@ -320,6 +325,7 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	if err != nil && work.Err() != nil {
 		err = errors.Join(t.tooLate(), wrap.NotRepeatable(err))
 	}
+
 	switch how {
 	case prepared:
 		if err := t.prepared(ctx); err != nil {

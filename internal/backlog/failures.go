@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/redact"
 )
 
-// Limits on logging. The interval between summaries doubles from firstInterval up to lastInterval. Within each
-// interval, up to maxDetails items are logged individually at their first failure.
+// Limits on logging. The interval between summaries doubles from firstInterval up to maxInterval. Within each interval,
+// up to maxDetails items are logged individually at their first failure.
 const (
 	firstInterval = 10 * time.Second
 	lastInterval  = time.Hour
@@ -94,6 +94,7 @@ func (f *Failures) record(resource, id string, now time.Time) (level slog.Level,
 	if f.stopObserving == nil && !f.logOnly {
 		f.stopObserving = Observe(f.samples)
 	}
+
 	in := f.byResource[resource]
 	if in != nil && !now.Before(in.nextSummary) {
 		f.expire(in, now)
@@ -102,6 +103,7 @@ func (f *Failures) record(resource, id string, now time.Time) (level slog.Level,
 		in = &incident{items: map[string]item{}, nextSummary: now.Add(firstInterval)}
 		f.byResource[resource] = in
 	}
+
 	it, known := in.items[id]
 	if !known {
 		it.first = now
@@ -109,6 +111,7 @@ func (f *Failures) record(resource, id string, now time.Time) (level slog.Level,
 	}
 	it.last = now
 	in.items[id] = it
+
 	switch {
 	case !now.Before(in.nextSummary):
 		return slog.LevelWarn, in.summarize(now)
@@ -143,6 +146,7 @@ func (in *incident) oldest() (first time.Time) {
 	return first
 }
 
+// expire removes the items of an incident whose latest failure is older than f.expiry. The caller holds mu.
 func (f *Failures) expire(in *incident, now time.Time) {
 	if f.expiry == 0 {
 		return
@@ -163,6 +167,7 @@ func (f *Failures) Done(ctx context.Context, resource, id string) {
 	}
 }
 
+// remove forgets an item, and reports whether that has ended an incident that has had a summary.
 func (f *Failures) remove(resource, id string) (ended bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -204,6 +209,7 @@ func (f *Failures) Clear() {
 	f.stopIfEmpty()
 }
 
+// stopIfEmpty removes f from the metrics if no item is tracked. The caller holds mu.
 func (f *Failures) stopIfEmpty() {
 	if f.tracked.Load() == 0 && f.stopObserving != nil {
 		f.stopObserving()
@@ -211,6 +217,7 @@ func (f *Failures) stopIfEmpty() {
 	}
 }
 
+// samples is the Source through which f publishes its metrics.
 func (f *Failures) samples(context.Context) (all []Sample) {
 	now := time.Now()
 	f.mu.Lock()

@@ -8,7 +8,7 @@ import "time"
 // limit. For example, first = 1s and limit = 5s give 1s, 2s, 4s, 5s, 5s and so on.
 func Delay(n int, first, limit time.Duration) time.Duration {
 	n = max(n, 0)
-	if first > limit>>n {
+	if first > limit>>n { // the same as first<<n > limit, but cannot overflow
 		return limit
 	}
 	return first << n

@@ -43,6 +43,7 @@ func (l Limit) Reader(name string, r io.Reader) io.Reader {
 }
 
 type reader struct {
+	// rest allows one byte more than the limit, so the input is too large when rest.N reaches 0.
 	rest  io.LimitedReader
 	name  string
 	limit Limit

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// What the Go tool writes depends on how the program was built.
+// The build information that the Go tool records depends on how the program was built.
 func TestWhatAProgramKnowsOfItsBuild(t *testing.T) {
 	const commit = "0123456789abcdef0123456789abcdef01234567"
 	inCheckout := []debug.BuildSetting{{Key: "vcs.revision", Value: commit}, {Key: "vcs.modified", Value: "false"}}

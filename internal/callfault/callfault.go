@@ -53,6 +53,7 @@ type Hold func(ctx context.Context, name string) error
 var errLost = errors.New("txtest has lost the reply")
 
 var (
+	// installed is set once any hook has been installed. Until then, the hooks skip their lookups.
 	used                   atomic.Bool
 	plans, holds, watchers sync.Map // keyed by the coordinator's address
 )

@@ -47,6 +47,7 @@ func Verify(r *http.Request, body []byte, now time.Time, secret string) error {
 		"if a proxy rewrites paths, give barrier.VerifyTarget the enlisted one instead of %.100q", target(r))
 }
 
+// signature returns the HMAC-SHA256 of the Qiao headers and the target, each followed by a newline, and then the body.
 func signature(r *http.Request, body []byte, secret string) string {
 	text := make([]byte, 0, 256)
 	for _, name := range [...]string{headerTimestamp, "Qiao-Xid", "Qiao-Branch", "Qiao-Op", "Qiao-Action"} {

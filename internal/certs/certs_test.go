@@ -27,7 +27,7 @@ func (a *Authority) files(name string) Files {
 	return Files{Cert: a.Path(name + ".crt"), Key: a.Path(name + ".key"), CA: a.Path("ca.crt")}
 }
 
-// serve answers each connection with the common name of its client.
+// serve starts a TLS server that replies to each connection with the common name in the client's certificate.
 func serve(t *testing.T, config *tls.Config) string {
 	l, err := tls.Listen("tcp", "127.0.0.1:0", config)
 	require.NoError(t, err)
@@ -52,7 +52,8 @@ func serve(t *testing.T, config *tls.Config) string {
 	return l.Addr().String()
 }
 
-// ask connects and reads who the server says that we are.
+// ask connects to a server that serve has started. It returns the client's name as the server saw it, and the expiry
+// time of the server's certificate.
 func ask(t *testing.T, s *Source, address string) (answer string, issued time.Time, err error) {
 	nc, err := s.Dial(t.Context(), "tcp", address)
 	if err != nil {
@@ -89,7 +90,8 @@ func TestBothEndsKnowEachOther(t *testing.T) {
 	require.ErrorContains(t, err, "name the authority that issued the server's certificate")
 }
 
-// A certificate is renewed while connections come, and half of a renewal changes nothing.
+// A running server picks up a renewed certificate. While only one of the two files has been replaced, it keeps using
+// the old certificate.
 func TestRenewedFilesAreReadAgain(t *testing.T) {
 	t.Parallel()
 	a := authority(t)
@@ -122,7 +124,7 @@ func TestRenewedFilesAreReadAgain(t *testing.T) {
 	require.Greater(t, second, first.Add(time.Hour))
 }
 
-// later has the next connection look at the files, as it does after a second.
+// forceReloadCheck makes the next connection check the files, without waiting for reloadInterval.
 func later(s *Source) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,7 +171,7 @@ func TestRemediesOfHandshakes(t *testing.T) {
 	require.ErrorContains(t, err, "the server does not speak TLS")
 }
 
-// An authority goes on where it was, and issues for the same clients.
+// An authority that is opened again keeps its key, so existing clients trust the certificates that it issues.
 func TestAnAuthorityIsOpenedAgain(t *testing.T) {
 	t.Parallel()
 	a := authority(t)
@@ -186,8 +188,8 @@ func TestAnAuthorityIsOpenedAgain(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
 
-// A connection that comes back is spared the exchange of certificates, also where the client
-// presents one and the server's configuration is made anew for each connection.
+// A client that reconnects resumes its TLS session and skips the exchange of certificates. This also works if the
+// client presents a certificate, and although the server creates a new configuration for each connection.
 func TestSessionsResume(t *testing.T) {
 	t.Parallel()
 	a := authority(t)
@@ -210,7 +212,7 @@ func TestSessionsResume(t *testing.T) {
 	}
 }
 
-// A library that keeps its configuration presents a renewed certificate all the same.
+// A library that keeps one configuration for all connections still presents a renewed certificate.
 func TestALastingConfigurationIsRenewed(t *testing.T) {
 	t.Parallel()
 	a := authority(t)

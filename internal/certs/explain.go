@@ -16,7 +16,7 @@ import (
 // Error describes why a TLS connection failed, and how to fix it. Retrying does not help until the remedy has been
 // applied.
 type Error struct {
-	// found describes the problem.
+	// problem describes the failure, and forms the start of the error's message.
 	found string
 	// Remedy is the advice, which forms the end of the error's message.
 	Remedy string
@@ -115,7 +115,7 @@ func ExplainClient(err error) error {
 	return &Error{err.Error(), remedy, err}
 }
 
-// invalidCertificate explains why a certificate is invalid. whose names the certificate, as in "the server's
+// invalidCertificate explains why a certificate is invalid. subject names the certificate, as in "the server's
 // certificate". The message omits the current time, so that repetitions of the error can be recognized.
 func invalidCertificate(whose string, err error, invalid x509.CertificateInvalidError) error {
 	switch {

@@ -25,7 +25,7 @@ func (a *Authority) pool() *x509.CertPool {
 	return pool
 }
 
-// Whatever keeps two ends from connecting, both say what to do about it.
+// For each cause of a failed handshake, the errors of both the client and the server include a remedy.
 func TestBothEndsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	a, other := authority(t), authority(t)
@@ -36,8 +36,8 @@ func TestBothEndsSayWhatToDo(t *testing.T) {
 	const unaccepted = "the client does not accept this server's certificate"
 	for name, c := range map[string]struct {
 		server, client []tls.Certificate
-		near, far      string // what the client and the server say
-		other          string // what the client says of a server of another make
+		near, far      string // expected in the client's and the server's errors
+		other          string // expected in the client's remedy for a third-party server
 	}{
 		"foreign server":  {other.pair(t, "foreign"), a.pair(t, "good"), "name the authority that issued the server's", unaccepted, "in db.ca"},
 		"expired server":  {a.pair(t, "expired"), a.pair(t, "good"), "the server's certificate expired at", unaccepted, "renew the certificate of the database"},
@@ -60,7 +60,7 @@ func TestBothEndsSayWhatToDo(t *testing.T) {
 				}
 				far <- err
 			}()
-			// A client sends its certificate even if the server does not list the authority.
+			// Make the client send its certificate even if the server does not list the certificate's authority.
 			own := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 				if c.client == nil {
 					return new(tls.Certificate), nil
@@ -68,7 +68,7 @@ func TestBothEndsSayWhatToDo(t *testing.T) {
 				return &c.client[0], nil
 			}
 			nc, err := Dial(t.Context(), new(net.Dialer), &tls.Config{RootCAs: a.pool(), GetClientCertificate: own}, "tcp", l.Addr().String())
-			if err == nil {
+			if err == nil { // with TLS 1.3, a rejection of the client shows up only in the first read
 				defer nc.Close()
 				_, err = io.ReadAll(nc)
 			}

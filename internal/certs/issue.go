@@ -77,8 +77,8 @@ func (a *Authority) load() error {
 // Path returns the path of a file in the authority's directory, such as ca.crt, NAME.crt or NAME.key.
 func (a *Authority) Path(file string) string { return filepath.Join(a.dir, file) }
 
-// Issue writes NAME.crt and NAME.key, valid for the duration lasts. The certificate can always be used as a client
-// certificate. If hosts (DNS names or IP addresses) are given, it is also a server certificate for them.
+// Issue writes NAME.crt and NAME.key, which are valid for the given lifetime. The certificate can always be used as a
+// client certificate. If hosts (DNS names or IP addresses) are given, it is also a server certificate for them.
 func (a *Authority) Issue(name string, hosts []string, lasts time.Duration) error {
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(lasts), KeyUsage: x509.KeyUsageDigitalSignature,

@@ -31,9 +31,9 @@ type Source struct {
 	mu      sync.Mutex
 	now     content
 	checked time.Time
-	// failed is the last reload error that was logged, so that it is not logged again.
+	// lastReloadError is the last reload error that was logged, so that it is not logged again.
 	failed string
-	// ends is the last expiry warning that was logged.
+	// lastExpiryWarning is the last expiry warning that was logged.
 	ends string
 }
 
@@ -186,7 +186,7 @@ func (s *Source) Ends() (text string, at time.Time) {
 }
 
 // Server returns the TLS configuration for a listener. If a CA file is set, clients may present a certificate, which is
-// then verified. If demand is true as well, they must present one.
+// then verified. If requireClientCert is true as well, they must present one.
 func (s *Source) Server(demand bool) *tls.Config {
 	base := &tls.Config{
 		MinVersion: tls.VersionTLS12,

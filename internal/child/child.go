@@ -175,6 +175,7 @@ func (p *Process) Stop() error {
 	}
 }
 
+// logTail returns the end of the program's output, for error messages.
 func (p *Process) logTail() []byte {
 	const most = 2000
 	text, err := os.ReadFile(p.Log)

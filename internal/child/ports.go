@@ -29,7 +29,7 @@ func (p *Ports) hold(host string, port int) (address string, err error) {
 	return address, nil
 }
 
-// Pair is like Free, but also reserves the port that is higher by apart, for a server that listens on both.
+// Pair is like Free, but also reserves the port that is higher by offset, for a server that listens on both.
 func (p *Ports) Pair(host string, apart int) (address string, err error) {
 	const attempts = 100
 	for range attempts {

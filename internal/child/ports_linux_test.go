@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// Nobody who asks for any port is given one that is held; who asks for it gets it, again
-// and again.
+// A reserved port is never assigned to a listener that asks for any free port. A listener that asks for exactly that
+// port gets it, repeatedly.
 func TestPortsAreHeld(t *testing.T) {
 	const host = "127.0.0.1"
 	var ports child.Ports
@@ -31,7 +31,7 @@ func TestPortsAreHeld(t *testing.T) {
 			_ = l.Close()
 		}
 	}()
-	for range 5000 { // a sixth of all that there are
+	for range 5000 { // a sixth of all ephemeral ports
 		l, err := net.Listen("tcp", host+":0")
 		if errors.Is(err, syscall.EMFILE) {
 			break
@@ -50,8 +50,8 @@ func TestPortsAreHeld(t *testing.T) {
 	}
 }
 
-// A pair has no port that is held already: here the second of the first pair would be the
-// first of another.
+// Pair never returns a port that is already reserved. With an offset of 1, the second port of one pair could otherwise
+// be the first port of another.
 func TestPairsAreHeld(t *testing.T) {
 	const host = "127.0.0.1"
 	var ports, others child.Ports

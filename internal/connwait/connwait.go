@@ -111,7 +111,7 @@ func (c *observed) resume() {
 // caller returns the program counter of the call to the function that calls caller.
 func caller() uintptr {
 	var pc [1]uintptr
-	runtime.Callers(3, pc[:])
+	runtime.Callers(3, pc[:]) // skip runtime.Callers, this function and the function that called it
 	return pc[0]
 }
 

@@ -9,6 +9,7 @@ import (
 )
 
 var (
+	// partPattern matches one number and its unit at the start of a text, such as "2 weeks ".
 	part = regexp.MustCompile(`^([0-9.]+) *(\pL+) *`)
 	// iso matches the ISO 8601 durations that Java prints. It excludes months and years, which have no fixed length.
 	iso = regexp.MustCompile(`^p([0-9.]+[wd])?(?:t((?:[0-9.]+[hms])+))?$`)

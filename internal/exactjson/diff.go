@@ -85,6 +85,7 @@ type differ struct {
 	seen   map[finding]bool
 }
 
+// finding is a member in one of the lists of a Difference. Each finding is reported only once.
 type finding struct {
 	list   *[]Member
 	member Member
@@ -112,8 +113,8 @@ func elementOf(t reflect.Type) reflect.Type {
 	return anyType
 }
 
-// walk compares given, a value of the original JSON, with again, the same value after being decoded as type t and
-// encoded again. custom is true inside a type with its own JSON methods, where t is only a hint.
+// walk compares original, a value of the original JSON, with reencoded, the same value after being decoded as type t
+// and encoded again. custom is true inside a type with its own JSON methods, where t is only a hint.
 func (d *differ) walk(given, again any, t reflect.Type, at Member, custom bool) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()

@@ -15,7 +15,7 @@ import (
 
 type cents struct{ Cents int }
 
-// migrating reads its field's former name, too.
+// migrating has an UnmarshalJSON method that also accepts the former name of a field.
 type migrating struct{ Cents, Tip int }
 
 func (m *migrating) UnmarshalJSON(data []byte) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/exacttest"
 )
 
-// TestNumber: every digit is there, whatever the type.
+// Number keeps every digit, whichever type it returns.
 func TestNumber(t *testing.T) {
 	for text, want := range map[json.Number]any{
 		"0": int64(0), "-0": int64(0), "1694991816469950466": int64(1694991816469950466),
@@ -54,8 +54,8 @@ type line struct {
 	Any []any
 }
 
-// TestRoundTrip: what Marshal writes Unmarshal gives back, with the same types, in
-// values of JSON's own types and in those of the application.
+// Unmarshal restores the values that Marshal has written, with the same types. This holds both for generic JSON values
+// and for the application's types.
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		whole := order{ID: rapid.Int64().Draw(t, "id"), More: exacttest.Values(4).Draw(t, "more"), Raw: json.RawMessage("1")}
@@ -75,7 +75,7 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-// TestForms: what means the same in another form is taken; what does not is refused.
+// Unmarshal accepts an equivalent form of a value, and rejects a form with a different meaning.
 func TestForms(t *testing.T) {
 	at := time.UnixMilli(1704067200123)
 	three := 3
@@ -104,7 +104,7 @@ func TestForms(t *testing.T) {
 		"json: cannot unmarshal number 1.5 into Go struct field order.id of type int64")
 }
 
-// TestItself: a value that contains itself ends in the error of encoding/json.
+// For a value that contains itself, Marshal returns the cycle error of encoding/json.
 func TestItself(t *testing.T) {
 	m := map[string]any{}
 	m["a"], m["b"] = m, []any{m, m}

@@ -97,6 +97,7 @@ func (f fitter) fitObject(v map[string]any, t reflect.Type) {
 	}
 }
 
+// fields returns the exported fields of struct type t, keyed by their lower-case JSON names.
 func (f fitter) fields(t reflect.Type) map[string]reflect.StructField {
 	if known := f[t]; known != nil {
 		return known

@@ -11,9 +11,9 @@ import (
 // replacer walks a value and replaces the numbers that are stored in an any. It copies maps, slices and pointer targets
 // instead of changing them, because they may be shared.
 type replacer struct {
-	// own returns the replacement for a number, and reports whether it differs from the original.
+	// replaceNumber returns the replacement for a number, and reports whether it differs from the original.
 	own func(any) (any, bool)
-	// dynamic caches the results of holdsAny.
+	// holdsAnyCache caches the results of holdsAny.
 	dynamic map[reflect.Type]bool
 	// stopped is set when a value is nested too deeply, as a cyclic value is. The walk then ends, and leaves it to
 	// encoding/json to report the error.
@@ -73,6 +73,7 @@ func (r *replacer) replace(v reflect.Value, depth int) {
 	}
 }
 
+// shouldStop reports whether the walk must end, because it has reached the depth limit here or earlier.
 func (r *replacer) stops(depth int) bool {
 	r.stopped = r.stopped || depth == 0
 	return r.stopped
@@ -130,7 +131,7 @@ func (r *replacer) tree(v any, depth int) (any, bool) {
 	return r.typed(v, depth)
 }
 
-// typed is the part of tree for types other than the generic JSON types, such as structs.
+// replaceInTyped is the part of replaceInValue for types other than the generic JSON types, such as structs.
 func (r *replacer) typed(v any, depth int) (any, bool) {
 	t := reflect.TypeOf(v)
 	if k := t.Kind(); (k == reflect.Float32 || k == reflect.Float64) && !hasCustomJSON(t) {
@@ -177,6 +178,8 @@ func (r *replacer) holdsAny(t reflect.Type) bool {
 	return known
 }
 
+// findAny computes the result of holdsAny. seen holds the types that were already visited, so that the search ends for
+// recursive types.
 func findAny(t reflect.Type, seen map[reflect.Type]bool) bool {
 	switch t.Kind() {
 	case reflect.Interface:

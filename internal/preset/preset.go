@@ -61,8 +61,9 @@ type Provider interface{ Safeguards() Safeguard }
 
 var (
 	mu sync.Mutex
-	// clients counts the open clients that have each set of safeguards, and process is the union of these sets.
+	// clientCounts counts the open clients that have each set of safeguards.
 	clients = map[Safeguard]int{}
+	// processSafeguards is the union of these sets.
 	process atomic.Uint32
 )
 
@@ -72,6 +73,7 @@ func Adopt(s Safeguard) (release func()) {
 	return sync.OnceFunc(func() { count(s, -1) })
 }
 
+// countClient adds delta to the number of clients with safeguards s, and recomputes processSafeguards.
 func count(s Safeguard, delta int) {
 	mu.Lock()
 	defer mu.Unlock()

@@ -85,6 +85,7 @@ func changedRow(text string) (at int, kept string) {
 	return at, kept
 }
 
+// conversionRule is the rule for errors about a value that could not be converted.
 func conversion(text string) (at int, kept string) { return endOf(conversionStart, text), "" }
 
 // endOf returns the end of the first match, or -1.

@@ -14,7 +14,7 @@ import (
 
 func TestValuesAreRemoved(t *testing.T) {
 	for text, want := range map[string]string{
-		// As every release of the SDK has written it.
+		// The format that every release of the SDK has written.
 		"changed: table shop.t, row id=5, column email: expected \"a\", found \"b\"\nid=5: email was \"c\"": "changed: table shop.t, row [redacted], column email",
 		`table order lines, row id=5: expected a row, found none`:                                           "table order lines, row [redacted]",
 		`table t, row id="cut off`: "table t, row [redacted]",

@@ -24,7 +24,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// expiring is a context whose time is over when over is closed.
+// expiring is a context whose deadline passes when the channel over is closed.
 type expiring struct {
 	context.Context
 	over chan struct{}
@@ -46,7 +46,8 @@ type registry struct{ rm.Coordinator }
 func (registry) RegisterResource(context.Context, rm.Resource) error                   { return nil }
 func (registry) RegisterBranch(context.Context, rm.Registration) (id int64, err error) { return 1, nil }
 
-// callers are the clients of services, with what closes them.
+// callers returns, by name, a function for each of Qiao's HTTP clients that calls server. The clients are closed when
+// the test ends.
 func callers(t *testing.T, server *httptest.Server, secure *tls.Config) map[string]func(context.Context) error {
 	participants, err := remote.Register(t.Context(), registry{}, remote.Config{Name: "stock", TLS: secure})
 	require.NoError(t, err)
@@ -78,8 +79,8 @@ func callers(t *testing.T, server *httptest.Server, secure *tls.Config) map[stri
 	}
 }
 
-// The machine at the other end of a connection may be gone without a word, and another one have its address: the call after
-// one that got no answer finds it.
+// A server's machine may die without closing its connections, and another machine may take over its address. So after a
+// call has timed out, the next call must use a new connection.
 func TestTheNextCallTakesAnotherConnection(t *testing.T) {
 	calls := make(chan string)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -19,7 +19,7 @@ func TestStoredForm(t *testing.T) {
 	require.Equal(t, "桥🌉", d.Rows[0].Table)
 	require.Equal(t, message, Message(&Error{errors.New(text), *d}))
 
-	for n := range len(message) { // as a coordinator of an earlier release may cut it
+	for n := range len(message) { // a coordinator of an earlier release may truncate the message
 		_, report := Split(message[:n])
 		require.Nil(t, Decode(report), n)
 	}

@@ -30,7 +30,7 @@ func Fetch(ctx context.Context, url string) (Values, error) { return FetchBy(ctx
 // Dialer opens a network connection.
 type Dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// FetchBy is like [Fetch], but uses secure, if it is not nil, to open the connections for https URLs.
+// FetchBy is like [Fetch], but uses dialTLS, if it is not nil, to open the connections for https URLs.
 func FetchBy(ctx context.Context, secure Dialer, url string) (Values, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -18,7 +18,7 @@ func detectVitess(ctx context.Context, q Querier, version string) (string, error
 	if err == nil && len(target) == 1 {
 		return checkKeyspace(ctx, q, target[0][0])
 	}
-	if err == nil {
+	if err == nil { // the server accepted the probe, but did not return exactly one target
 		err = errNoColumn
 	}
 	if strings.Contains(version, Vitess) {

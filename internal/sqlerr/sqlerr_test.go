@@ -13,7 +13,7 @@ import (
 	_ "modernc.org/sqlite"
 )
 
-// MySQLError is the error of a fork of the driver.
+// MySQLError imitates the error type of a fork of the MySQL driver.
 type MySQLError struct{ Number uint16 }
 
 func (*MySQLError) Error() string { return "in another language" }

@@ -41,7 +41,7 @@ func Decode(data []byte) ([]byte, error) {
 	return data, nil
 }
 
-// line returns the number of the line that contains the byte offset at, counting from 1.
+// lineNumber returns the number of the line that contains the given byte offset, counting from 1.
 func line(text []byte, at int) int { return bytes.Count(text[:at], []byte{'\n'}) + 1 }
 
 // detectEncoding recognizes UTF-16 and UTF-32 by the byte-order mark, or by the zero bytes in ASCII characters. For any

@@ -39,7 +39,7 @@ func TestMarked(t *testing.T) {
 	}
 }
 
-// TestCodePages: a file whose encoding nothing tells is refused, with a guess.
+// A file whose encoding cannot be recognized is rejected, and the error includes a guess at the encoding.
 func TestCodePages(t *testing.T) {
 	chinese, err := simplifiedchinese.GBK.NewEncoder().String("a: 1\nb: 订单镕\n")
 	require.NoError(t, err)

@@ -13,6 +13,8 @@ var unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 // YAMLHint returns a hint to append to an error from parsing YAML text, or "". The hint points to a common mistake, or
 // supplies the line number if the parser's error has none. It never quotes the text, which may contain secrets.
 func YAMLHint(text []byte, err error) string {
+	// YAML reads an unquoted value that begins with * as an alias of an anchor. If the error is about an unknown
+	// anchor, aliasPattern matches the line that has this value.
 	var alias *regexp.Regexp
 	if m := unknownAnchor.FindStringSubmatch(err.Error()); m != nil {
 		alias = regexp.MustCompile(`^[^#]*\*` + regexp.QuoteMeta(m[1]) + `([^\w-]|$)`)
@@ -48,6 +50,7 @@ func mistakeIn(line []byte) string {
 	return ""
 }
 
+// isForbiddenInYAML reports whether r is a control character or a noncharacter that YAML does not allow.
 func isForbidden(r rune) bool {
 	return unicode.IsControl(r) && !strings.ContainsRune("\t\r\n\u0085", r) || r == 0xFFFE || r == 0xFFFF
 }

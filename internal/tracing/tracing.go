@@ -20,11 +20,11 @@ import (
 
 var tracer = otel.Tracer("github.com/qiao-tx/qiao")
 
-// placeholder is OpenTelemetry's default provider, which is in place until the program sets a real provider. Its spans
-// record nothing but still allocate, so Start skips them.
+// defaultProvider is OpenTelemetry's placeholder provider, which is in place until the program sets a real provider.
+// Its spans record nothing but still allocate, so Start skips them.
 //
-// placeholder is nil if a provider was set before this package was initialized, or if the library has renamed the type.
-// Start then always starts a span.
+// defaultProvider is nil if a provider was set before this package was initialized, or if the library has renamed the
+// type. Start then always starts a span.
 var placeholder = func() trace.TracerProvider {
 	if p := otel.GetTracerProvider(); fmt.Sprintf("%T", p) == "*global.tracerProvider" {
 		return p
@@ -43,7 +43,7 @@ const (
 	businessKey = attribute.Key("qiao.business_key")
 )
 
-// Start begins a span. If the XID x is not empty, it is added as an attribute.
+// Start begins a span. If xid is not empty, it is added as an attribute.
 func Start(ctx context.Context, name, x string) (context.Context, trace.Span) {
 	if otel.GetTracerProvider() == placeholder && !trace.SpanContextFromContext(ctx).IsValid() {
 		return ctx, noSpan
@@ -53,7 +53,7 @@ func Start(ctx context.Context, name, x string) (context.Context, trace.Span) {
 	return ctx, span
 }
 
-// SetXID adds the XID x to a span, unless x is empty.
+// SetXID adds an XID to a span, unless the XID is empty.
 func SetXID(span trace.Span, x string) {
 	if x != "" && span.IsRecording() {
 		span.SetAttributes(xidKey.String(x))
@@ -85,8 +85,8 @@ const maxBranches = 10_000
 // of any other request starts a new trace.
 type Branches struct {
 	mu     sync.Mutex
-	spans  map[int64]trace.SpanContext // by branch ID; nil, like oldest, until the first registration
-	oldest []int64                     // a ring buffer of branch IDs; oldest[next] is evicted next
+	spans  map[int64]trace.SpanContext // by branch ID; nil, like ring, until the first registration
+	oldest []int64                     // a ring buffer of branch IDs; ring[next] is evicted next
 	next   int
 }
 

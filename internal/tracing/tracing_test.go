@@ -36,10 +36,11 @@ func (stock) Rollback(context.Context, rm.Branch) (protocol.BranchStatus, error)
 	return protocol.BranchPhaseTwoRollbacked, nil
 }
 
-// traces are those to which the lines of a log belong, as a handler such as otelslog finds them.
+// traceRecorder is a log handler that records the trace to which each log line belongs. It finds the trace in the same
+// way as a handler such as otelslog.
 type traces struct {
 	slog.Handler
-	of *sync.Map // by the message's beginning
+	of *sync.Map // keyed by the beginning of the log message
 }
 
 func (t traces) Enabled(context.Context, slog.Level) bool { return true }
@@ -49,7 +50,8 @@ func (t traces) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
-// A transaction is a part of its caller's trace: what was asked of the coordinator, phase two, and lines of the log.
+// A transaction is part of its caller's trace. This includes its requests to the coordinator, its phase two, and its
+// log lines.
 func TestATransactionInItsCallersTrace(t *testing.T) {
 	spans := tracetest.NewSpanRecorder()
 	provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))

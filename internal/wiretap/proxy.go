@@ -79,6 +79,7 @@ type connection struct {
 	client, target net.Conn
 }
 
+// forward connects to the target, and copies data in both directions until both have ended or ctx ends.
 func (c *connection) forward(ctx context.Context) {
 	defer c.client.Close()
 	c.note(fmt.Sprintf("open from %s", c.client.RemoteAddr()))
@@ -98,6 +99,7 @@ func (c *connection) forward(ctx context.Context) {
 		_ = target.Close()
 	})
 	defer stop()
+
 	var answers sync.WaitGroup
 	answers.Go(func() { c.pipe(FromTarget, c.client, target) })
 	c.pipe(ToTarget, target, c.client)
@@ -133,6 +135,7 @@ func (c *connection) pipe(d Direction, to, from net.Conn) {
 	}
 }
 
+// reportState reports a change in the connection's state.
 func (c *connection) note(text string) { c.show(Event{Note: text}) }
 
 func (c *connection) show(e Event) {

@@ -37,6 +37,7 @@ type Stream struct {
 	state     state
 }
 
+// state describes how a Stream treats its next bytes.
 type state uint8
 
 const (
@@ -75,7 +76,8 @@ func (s *Stream) Feed(b []byte, emit func(Piece)) {
 	s.buf = append(s.buf[:0], rest...)
 }
 
-// beginsFrame reports whether b may be the start of a frame.
+// beginsFrame reports whether b may be the start of a frame: it is long enough for a header, and begins with the
+// protocol's magic number.
 func beginsFrame(b []byte) bool {
 	return len(b) >= frame.HeaderLen && b[0] == 0xda && b[1] == 0xda
 }

@@ -33,7 +33,7 @@ const (
 	begin = "dada010000001d0010000100000000010001000027100005747269616c"
 )
 
-// pieces feeds a stream and writes down what it emits.
+// pieces runs feed on a new Stream, and returns a description of each piece that the stream emits.
 func pieces(feed func(*Stream, func(Piece))) []string {
 	var s Stream
 	var got []string
@@ -54,7 +54,7 @@ func pieces(feed func(*Stream, func(Piece))) []string {
 	return got
 }
 
-// Frames are found however the bytes arrive.
+// Frames are found regardless of how the bytes are split into chunks.
 func TestFramesAreFoundInPieces(t *testing.T) {
 	b := unhex(t, ping+begin+ping)
 	for size := 1; size <= len(b); size++ {
@@ -63,7 +63,7 @@ func TestFramesAreFoundInPieces(t *testing.T) {
 				n := min(size, len(rest))
 				chunk := bytes.Clone(rest[:n])
 				s.Feed(chunk, emit)
-				clear(chunk) // the caller's memory is not kept
+				clear(chunk) // the stream must not keep a reference to the caller's buffer
 				rest = rest[n:]
 			}
 			s.Close(emit)
@@ -89,23 +89,23 @@ func TestWhatIsNoFrame(t *testing.T) {
 	assert.Equal(t, []string{"0 " + ping, "16 truncated"}, feed(ping+begin[:40]))
 }
 
-// Where bytes are missing, frames are found again at the start of a segment.
+// After a gap, the stream finds frames again as soon as a chunk starts with a frame.
 func TestFramesAreFoundAgainAfterAGap(t *testing.T) {
 	got := pieces(func(s *Stream, emit func(Piece)) {
 		s.Skip(0, emit)
 		s.Feed(unhex(t, "00112233445566778899aabbccddeeff"), emit) // the end of a frame
-		s.Feed(unhex(t, "dada0900000000000000000000000000"), emit) // only looks like one
+		s.Feed(unhex(t, "dada0900000000000000000000000000"), emit) // only looks like a frame
 		s.Feed(unhex(t, begin[:40]), emit)
 		s.Feed(unhex(t, begin[40:]+ping+begin[:40]), emit)
 		s.Skip(9, emit)
-		s.Feed(unhex(t, "ffff"+ping), emit) // not at the start: passed over
+		s.Feed(unhex(t, "ffff"+ping), emit) // ignored, because the frame is not at the start
 		s.Feed(unhex(t, ping), emit)
 		s.Close(emit)
 	})
 	assert.Equal(t, []string{"32 " + begin, "61 " + ping, "77 truncated", "124 " + ping}, got)
 }
 
-// No bytes crash a stream, and what it says is frames is where it says.
+// No input may crash a Stream, and each frame that it emits must equal the input at the reported offset.
 func FuzzStream(f *testing.F) {
 	f.Add(unhex(f, ping+begin+ping), 7)
 	f.Add(unhex(f, ping+"dadb"), 3)
@@ -126,7 +126,7 @@ func FuzzStream(f *testing.F) {
 	})
 }
 
-// target is a server that hands its connections to the test.
+// startTarget starts a server that passes each accepted connection to the test through the returned channel.
 func target(t *testing.T) (net.Listener, chan net.Conn) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -148,7 +148,8 @@ func target(t *testing.T) (net.Listener, chan net.Conn) {
 	return listener, accepted
 }
 
-// start serves a proxy and returns what it showed once it has ended.
+// startProxy runs a proxy in front of the address to. The returned function stops the proxy, and returns the events
+// that it has shown.
 func start(t *testing.T, to string) (address string, stop func() []string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -186,8 +187,8 @@ func read(t *testing.T, conn net.Conn, n int) string {
 	return hex.EncodeToString(b)
 }
 
-// All bytes arrive, also those that are no frames, and an end is passed on while
-// the other direction goes on.
+// The proxy forwards all bytes, even if they are not frames. When one direction ends, the proxy passes that on, and the
+// other direction stays open.
 func TestProxyForwardsEverythingAndShowsFrames(t *testing.T) {
 	listener, accepted := target(t)
 	address, stop := start(t, listener.Addr().String())
@@ -240,7 +241,7 @@ func TestProxyEndsItsConnections(t *testing.T) {
 }
 
 func TestProxySaysThatNobodyIsThere(t *testing.T) {
-	address, stop := start(t, "127.0.0.1:1") // no free port: somebody may take it
+	address, stop := start(t, "127.0.0.1:1") // not a free ephemeral port, which another process could take
 	client, err := net.Dial("tcp", address)
 	require.NoError(t, err)
 	_, err = client.Read(make([]byte, 1))
@@ -249,7 +250,7 @@ func TestProxySaysThatNobodyIsThere(t *testing.T) {
 	require.Equal(t, []string{"#1 open", "#1 closed:"}, stop())
 }
 
-// A message is shown before any answer to it, every time.
+// The proxy always shows a message before the response to that message.
 func TestProxyShowsInOrder(t *testing.T) {
 	listener, accepted := target(t)
 	front, err := net.Listen("tcp", "127.0.0.1:0")

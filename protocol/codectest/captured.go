@@ -124,6 +124,8 @@ func Compare(t *testing.T, decoded map[string]any, m protocol.Message) {
 	}
 }
 
+// compareFields compares each field of the struct v with Java's value in decoded, and adds the field's Java name to
+// seen.
 func compareFields(t *testing.T, decoded map[string]any, seen map[string]bool, v reflect.Value) {
 	t.Helper()
 	for i := range v.NumField() {
@@ -150,6 +152,7 @@ func compareFields(t *testing.T, decoded map[string]any, seen map[string]bool, v
 	}
 }
 
+// compareValue compares the value of a Go field, got, with the value that Java reported for it, want.
 func compareValue(t *testing.T, name string, want, got any) {
 	t.Helper()
 	switch got := got.(type) {

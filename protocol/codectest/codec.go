@@ -91,7 +91,8 @@ func (c Codec) Check(tb testing.TB, body []byte) {
 // of the input. It catches a decoder that trusts a corrupt length or count when it allocates.
 func CostsLittleMemory(t *testing.T, body []byte, decode func(damaged []byte)) {
 	t.Helper()
-	const perByte, flat = 32, 2048 // the memory budget of one decoding, in bytes
+	// The memory budget of one decoding, in bytes, is a fixed part plus a part for each byte of input.
+	const perByte, flat = 32, 2048
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	runs := EachDamage(body, decode)

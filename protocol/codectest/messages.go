@@ -38,6 +38,7 @@ func Fill(m protocol.Message) {
 	fill(reflect.ValueOf(m).Elem(), &n)
 }
 
+// fill sets v and its fields. counter is incremented for each value, which makes the values distinct.
 func fill(v reflect.Value, n *int64) {
 	*n++
 	switch v.Kind() {

@@ -39,6 +39,7 @@ func isTxResult(m protocol.Message) bool {
 	return m.TypeCode()%2 == 0 && m.TypeCode() < protocol.TypeMerged
 }
 
+// simpleMessage returns a random message that contains no other messages.
 func (r Random) single() protocol.Message {
 	for {
 		all := EveryMessage()
@@ -63,6 +64,7 @@ func (r Random) several(fits func(protocol.Message) bool) (messages []protocol.M
 	return messages, ids
 }
 
+// fill sets v to a random value. fieldName is the name of the struct field that v belongs to.
 func (r Random) fill(v reflect.Value, name string) {
 	switch v.Kind() {
 	case reflect.Struct:

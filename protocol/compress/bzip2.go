@@ -25,6 +25,7 @@ func (p *Pool) bunzip2(buf, packed []byte, limit int) ([]byte, error) {
 	if len(packed) < bzip2MinLen {
 		return nil, fmt.Errorf("%w: %d bytes, the shortest has %d", ErrDamaged, len(packed), bzip2MinLen)
 	}
+	// The header is 'h' and the block size, a digit in units of 100 kB.
 	if packed[0] != 'h' || packed[1] < '1' || packed[1] > '9' {
 		return nil, fmt.Errorf("%w: it begins with %x", ErrDamaged, packed[:2])
 	}
@@ -67,6 +68,8 @@ func (p *Pool) appendBzip2(dst, body []byte) ([]byte, error) {
 		return dst, err
 	}
 	p.bzip2Writers.Put(w)
+
+	// Remove the prefix bzip2Magic from the new stream, because Seata's format lacks it.
 	packed := out.Bytes()
 	return append(packed[:len(dst)], packed[len(dst)+len(bzip2Magic):]...), nil
 }

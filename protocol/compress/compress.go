@@ -96,8 +96,7 @@ func Names() []string {
 	return names
 }
 
-// alternatives joins the names of the supported compressors with commas, and puts the separator last before the final
-// name.
+// joinNames joins the names of the supported compressors with commas, but puts lastSeparator before the final name.
 func alternatives(last string) string {
 	names := Names()
 	return strings.Join(names[:len(names)-1], ", ") + last + names[len(names)-1]
@@ -134,6 +133,7 @@ func plain(_ *Pool, _, packed []byte, limit int) ([]byte, error) {
 	return packed, checkSize(uint64(len(packed)), limit)
 }
 
+// checkSize returns an error that wraps ErrTooLarge if size exceeds limit.
 func checkSize(size uint64, limit int) error {
 	if size > uint64(limit) {
 		return fmt.Errorf("%w: %d bytes, at most %d are allowed; split the work into smaller branches", ErrTooLarge, size, limit)

@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/compress"
 )
 
-// limit is the cap of a connection: the longest frame.
+// limit is the size limit that a connection uses: the length of the longest frame.
 const limit = 8 << 20
 
 var names = map[byte]string{
@@ -30,15 +30,15 @@ var names = map[byte]string{
 	compress.LZ4: "lz4", compress.Deflater: "deflater", compress.Zstd: "zstd",
 }
 
-// each runs a test for each compressor that compresses.
+// forEachCompressor runs a subtest for each supported compressor except None.
 func each(t *testing.T, test func(t *testing.T, id byte)) {
 	for id, name := range names {
 		t.Run(name, func(t *testing.T) { test(t, id) })
 	}
 }
 
-// loadPacked returns what Java packed: bodies of captured frames, or of
-// testdata/java.jsonl, where each stands beside what it was.
+// loadPacked returns data that Java has compressed with the compressor id. It comes from testdata/java.jsonl, which
+// also has the original bodies, and from captured frames, for which the element of bodies is nil.
 func loadPacked(tb testing.TB, id byte) (packed, bodies [][]byte) {
 	tb.Helper()
 	for _, line := range readLines(tb, "testdata/java.jsonl") {
@@ -65,7 +65,7 @@ type line struct {
 	Hex, Packed, Body hexBytes
 }
 
-// hexBytes is written in hexadecimal.
+// hexBytes is a byte slice that is written in hexadecimal in JSON.
 type hexBytes []byte
 
 func (h *hexBytes) UnmarshalText(text []byte) (err error) {
@@ -89,7 +89,7 @@ func readLines(tb testing.TB, file string) []line {
 	return all
 }
 
-// What Java packed becomes what Java had.
+// Data that Java has compressed is decompressed to Java's original body.
 func TestWhatJavaPackedIsExpanded(t *testing.T) {
 	var pool compress.Pool
 	each(t, func(t *testing.T, id byte) {
@@ -126,7 +126,7 @@ func TestWhatIsPackedIsExpanded(t *testing.T) {
 	}
 }
 
-// A pool's memory that two users share at once turns this red, with -race.
+// With -race, this test fails if two goroutines use the same pooled memory at the same time.
 func TestAPoolServesManyAtOnce(t *testing.T) {
 	var pool compress.Pool
 	var work sync.WaitGroup
@@ -148,7 +148,7 @@ func TestAPoolServesManyAtOnce(t *testing.T) {
 	work.Wait()
 }
 
-// The memory of the last body serves the next one.
+// Expand reuses the caller's buffer, so that the memory of one body can hold the next body.
 func TestExpandUsesTheBuffer(t *testing.T) {
 	var pool compress.Pool
 	each(t, func(t *testing.T, id byte) {
@@ -162,8 +162,8 @@ func TestExpandUsesTheBuffer(t *testing.T) {
 	})
 }
 
-// Java makes room for what the header of a zstd frame says and expands nothing
-// more; without a size there it reads an empty body.
+// Java allocates the size that the header of a zstd frame declares, and decompresses no more than that. If the header
+// has no size, Java reads an empty body.
 func TestZstdSaysTheSizeAsJavaNeedsIt(t *testing.T) {
 	var pool compress.Pool
 	for _, n := range []int{0, 1, 50, 255, 256, 1024, 1025, 70_000, 5 << 20} {
@@ -199,8 +199,8 @@ func gzipped(t *testing.T, body []byte) []byte {
 	return out.Bytes()
 }
 
-// endless is a zstd frame of the size announced, whose blocks yield 128 KiB
-// each, without end.
+// endlessZstd returns a zstd frame that declares the size announced. Each of its blocks expands to 128 KiB, and no
+// block is marked as the last.
 func endless(announced uint32, blocks int) []byte {
 	b := binary.LittleEndian.AppendUint32([]byte{0x28, 0xb5, 0x2f, 0xfd, 0xa0}, announced)
 	for range blocks {
@@ -209,7 +209,7 @@ func endless(announced uint32, blocks int) []byte {
 	return b
 }
 
-// boastingLZ4 is a block of one byte that becomes 8 MiB, it says.
+// oversizedLZ4 returns a stream with a block of one byte that claims to expand to 8 MiB.
 func boastingLZ4() []byte {
 	header := func(token byte, packed, expanded uint32) []byte {
 		b := append([]byte("LZ4Block"), token)
@@ -258,8 +258,8 @@ func TestWhatExpandRefuses(t *testing.T) {
 		require.NoError(t, err)
 		return packed
 	}
-	// changed is what a compressor makes of the text body, with one byte set;
-	// positions below zero count from the end.
+	// changed compresses the text "body", and sets one byte of the result to value. A negative position counts from the
+	// end.
 	changed := func(id byte, position int, value byte) []byte {
 		packed := packedBy(id, []byte("body"))
 		packed[(position+len(packed))%len(packed)] = value
@@ -332,15 +332,15 @@ func TestWhatExpandRefuses(t *testing.T) {
 			runtime.ReadMemStats(&after)
 			require.ErrorIs(t, err, c.want)
 			assert.ErrorContains(t, err, c.says)
-			// What is refused for its size must not have cost it: the longest
-			// body that is expanded here has 128 KiB, a compressor under 1 MiB.
+			// Rejecting a body for its size must not allocate that size. The longest body that is decompressed here has
+			// 128 KiB, and a compressor needs less than 1 MiB.
 			assert.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(2<<20))
 		})
 	}
 }
 
-// check expands foreign bytes: a typed error, or a body that is packed and
-// expanded to itself.
+// checkExpand decompresses arbitrary bytes. The result must be one of the package's errors, or a body that stays the
+// same after it is compressed and decompressed again.
 func check(tb testing.TB, pool *compress.Pool, id byte, packed []byte, limit int) {
 	body, err := pool.Expand(nil, id, packed, limit)
 	if err != nil {
@@ -364,8 +364,8 @@ func check(tb testing.TB, pool *compress.Pool, id byte, packed []byte, limit int
 	}
 }
 
-// A truncated body keeps its frame's header, whose length is right: this is
-// what a peer that stops half-way sends. Other damage is tried in package rpc.
+// The compressed body is truncated, but its frame has a header with a matching length. A peer that stops halfway sends
+// such frames. Package rpc tests other kinds of damage.
 func TestTruncatedBodies(t *testing.T) {
 	var pool compress.Pool
 	each(t, func(t *testing.T, id byte) {
@@ -376,7 +376,7 @@ func TestTruncatedBodies(t *testing.T) {
 		}
 		for _, packed := range all[:min(len(all), few)] {
 			if len(packed) > 4<<10 {
-				continue // a decoding of each of its beginnings takes long
+				continue // decoding every prefix would take too long
 			}
 			check(t, &pool, id, packed, limit)
 			for n := range packed {

@@ -28,11 +28,12 @@ func (p *Pool) gunzip(buf, packed []byte, limit int) ([]byte, error) {
 	if len(packed) < gzipMinLen {
 		return nil, fmt.Errorf("%w: %d bytes, the shortest has %d", ErrDamaged, len(packed), gzipMinLen)
 	}
-	size := binary.LittleEndian.Uint32(packed[len(packed)-4:])
+	size := binary.LittleEndian.Uint32(packed[len(packed)-4:]) // the trailer ends with the decompressed size
 	body, err := outputBuffer(buf, uint64(size), packed, gzipRatio, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	r, ok := p.gzipReaders.Get().(*gzipReader)
 	if !ok {
 		r = new(gzipReader)
@@ -56,8 +57,8 @@ func (r *gzipReader) fill(body []byte) error {
 	return readWhole(&r.z, &r.packed, body, "trailer")
 }
 
-// readWhole fills body from z, which decompresses packed. It returns an error if any output or input is left over. The
-// parameter sizes names the part of the format that declared the length, such as "trailer", for the error message.
+// readExactly fills body from z, which decompresses packed. It returns an error if any output or input is left over.
+// sizeSource names the part of the format that declared the length, such as "trailer", for the error message.
 func readWhole(z io.Reader, packed *bytes.Reader, body []byte, sizes string) error {
 	if _, err := io.ReadFull(z, body); err != nil {
 		return err

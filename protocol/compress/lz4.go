@@ -25,6 +25,7 @@ const (
 	// block headers count as compressed bytes too.
 	lz4Ratio = 255
 
+	// A block's checksum is the XXH32 hash of its decompressed data with this seed, reduced to the bits of the mask.
 	lz4Seed    = 0x9747b28c
 	lz4SumMask = 0x0fffffff
 )
@@ -64,6 +65,7 @@ func nextLZ4(packed []byte) (b lz4Block, rest []byte, err error) {
 	return b, packed[length:], nil
 }
 
+// unlz4 decompresses a stream of blocks. It reads the block headers first, to learn the total size.
 func (p *Pool) unlz4(buf, packed []byte, limit int) ([]byte, error) {
 	size, err := lz4Size(packed)
 	if err != nil {
@@ -109,6 +111,7 @@ func lz4Size(packed []byte) (size uint64, err error) {
 	}
 }
 
+// expand decompresses the block into dst, which must have the block's decompressed length, and verifies the checksum.
 func (b *lz4Block) expand(dst []byte) error {
 	if b.method == lz4Raw {
 		copy(dst, b.packed)
@@ -123,6 +126,7 @@ func (b *lz4Block) expand(dst []byte) error {
 	return nil
 }
 
+// appendLZ4 appends body to dst as a stream of blocks, followed by the empty block that ends the stream.
 func (p *Pool) appendLZ4(dst, body []byte) ([]byte, error) {
 	c, ok := p.lz4Compressors.Get().(*lz4.Compressor)
 	if !ok {
@@ -142,6 +146,8 @@ func (p *Pool) appendLZ4(dst, body []byte) ([]byte, error) {
 	return appendLZ4Header(b, lz4Raw, 0, 0, 0), nil
 }
 
+// appendLZ4Block appends one block with its header to b. It stores the data unchanged if compression does not shorten
+// it.
 func appendLZ4Block(c *lz4.Compressor, b, block []byte) ([]byte, error) {
 	start := len(b)
 	sum := xxh32(block, lz4Seed) & lz4SumMask
@@ -154,6 +160,7 @@ func appendLZ4Block(c *lz4.Compressor, b, block []byte) ([]byte, error) {
 		b = appendLZ4Header(b[:start], lz4Raw, len(block), len(block), sum)
 		return append(b, block...), nil
 	}
+	// Write the header in place, into the space that was reserved in front of the compressed data.
 	appendLZ4Header(b[:start], lz4Compressed, n, len(block), sum)
 	return b[:start+lz4HeaderLen+n], nil
 }

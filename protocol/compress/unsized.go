@@ -25,11 +25,13 @@ func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte,
 	}
 	n, err := io.ReadFull(r, buf)
 	switch {
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF): // the whole body fits into buf
 		return buf[:n:n], nil
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
+
+	// The buffer is full. Measure the rest of the body, up to one byte beyond the limit.
 	more, err := io.Copy(io.Discard, io.LimitReader(r, int64(limit+1-n)))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)

@@ -48,6 +48,7 @@ func (p *Pool) unzip(buf, packed []byte, limit int) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r, ok := p.flateReaders.Get().(*flateReader)
 	if !ok {
 		r = &flateReader{z: flate.NewReader(nil)}
@@ -111,11 +112,13 @@ func (p *Pool) appendZip(dst, body []byte) ([]byte, error) {
 	b = le.AppendUint16(b, uint16(len(zipName)))
 	b = le.AppendUint16(b, 0) // no extra field
 	b = append(b, zipName...)
+
 	start := len(b)
 	b, err := p.appendFlate(b, body)
 	if err != nil {
 		return dst, err
 	}
+
 	size := len(b) - start
 	b = append(b, zipDescriptorMagic...)
 	b = le.AppendUint32(b, crc32.ChecksumIEEE(body))

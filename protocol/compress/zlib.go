@@ -24,6 +24,7 @@ func (p *Pool) unzlib(buf, packed []byte, limit int) ([]byte, error) {
 	if err == nil && r.packed.Len() > 0 {
 		err = fmt.Errorf("%w: %d bytes after its end", ErrDamaged, r.packed.Len())
 	}
+	// Return the reader to the pool even after an error, unless its decompressor could not be created.
 	r.packed.Reset(nil)
 	if r.z != nil {
 		p.zlibReaders.Put(r)
@@ -31,6 +32,7 @@ func (p *Pool) unzlib(buf, packed []byte, limit int) ([]byte, error) {
 	return body, err
 }
 
+// open returns a reader that decompresses packed from the beginning. It reuses the decompressor if there is one.
 func (r *zlibReader) open(packed []byte) (io.Reader, error) {
 	r.packed.Reset(packed)
 	var err error

@@ -21,13 +21,14 @@ func (p *Pool) unzstd(buf, packed []byte, limit int) ([]byte, error) {
 	if err := header.Decode(packed); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	if !header.HasFCS {
+	if !header.HasFCS { // FCS is the frame content size
 		return nil, fmt.Errorf("%w: its header does not say its size", ErrDamaged)
 	}
 	body, err := outputBuffer(buf, header.FrameContentSize, packed, zstdRatio, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	d, ok := p.zstdDecoders.Get().(*zstd.Decoder)
 	if !ok {
 		d, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),

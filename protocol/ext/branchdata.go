@@ -78,6 +78,7 @@ func (f BranchFlag) In(applicationData string) bool {
 	return strings.Contains(applicationData, string(f))
 }
 
+// requestKeyPrefix starts the application data after WithRequestKey has added a key as its first member.
 const requestKeyPrefix = `{"qiao-request":`
 
 // WithRequestKey adds a request key, the idempotency key of a branch registration, to the application data of an AT or

@@ -73,6 +73,7 @@ func (c Capabilities) String() string {
 	return strings.Join(names, ",")
 }
 
+// head encodes c as a head map: the list of names if c has Listed, and the key `qiao` if c has Extended.
 func (c Capabilities) head() (h Head) {
 	if c.Has(Listed) {
 		h = Head{protocol.HeadCapabilities: c.String()}
@@ -84,7 +85,7 @@ func (c Capabilities) head() (h Head) {
 }
 
 // parseCapabilities decodes the capabilities in h, and ignores unknown names. If h has no list, the peer is assumed to
-// have the capabilities in unlisted.
+// have the capabilities in assumed.
 func parseCapabilities(h Head, unlisted Capabilities) Capabilities {
 	c := Extended.If(has(h, protocol.HeadLevel))
 	list, ok := h[protocol.HeadCapabilities]
@@ -139,7 +140,10 @@ const NoPreset = "none"
 
 // Head encodes e.
 func (e Hello) Head() Head {
-	return put(e.Capabilities.head(), protocol.HeadToken, e.Token, protocol.HeadDatabases, e.Databases, protocol.HeadServers, e.Servers,
+	return put(e.Capabilities.head(),
+		protocol.HeadToken, e.Token,
+		protocol.HeadDatabases, e.Databases,
+		protocol.HeadServers, e.Servers,
 		protocol.HeadPreset, e.Preset)
 }
 

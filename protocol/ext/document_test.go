@@ -28,7 +28,7 @@ const (
 
 var (
 	rewrite = flag.Bool("rewrite", false, "write the generated parts of protocol/EXTENSIONS.md")
-	// generated matches a part of the page, and the source file that it comes from.
+	// generatedSection matches a generated section of EXTENSIONS.md, and captures the name of its source file.
 	generated = regexp.MustCompile(`(?s)(<!-- generated from protocol/ext/(\S+) -->\n).*?<!-- end -->`)
 	wireTypes = map[string]string{"bool": "flag", "int": "number", "int64": "number", "uint64": "number", "time.Duration": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
 	jsonTypes = map[string]string{
@@ -119,7 +119,8 @@ func TestEveryKeyHasAGoldenExample(t *testing.T) {
 	}
 }
 
-// Each pattern finds names that are sent or stored, in a file or below a directory.
+// Every name that is sent or stored must be described in EXTENSIONS.md. Each entry lists files or directories, and a
+// pattern that finds these names in them.
 func TestDocumentHasEveryName(t *testing.T) {
 	document := read(t, page)
 	for _, source := range [][2]string{

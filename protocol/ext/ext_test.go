@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// example is a value with its head map, written as a URL query. Releases send these, so they must not change.
+// example pairs a value with its head map, which is written as a URL query. Released versions send these head maps, so
+// they must not change.
 type example struct {
 	value  any
 	wire   string
@@ -138,7 +139,7 @@ func TestGoldenHeads(t *testing.T) {
 	}
 }
 
-// An older node knows the Go SDK by `qiao`, and ignores the names of later capabilities.
+// An older node recognizes the Go SDK by the key `qiao`, and ignores the names of newer capabilities.
 func TestOnlyTheGoSDKIsAnnouncedWithQiao(t *testing.T) {
 	announced := Channel{Number: 7, Capabilities: Extended | Listed | SeataUndo}.Head()
 	assert.Equal(t, headOf("qiao-channel=7&qiao-capabilities=seata-undo"), announced)
@@ -160,7 +161,8 @@ func TestARequestKeyInApplicationData(t *testing.T) {
 	}
 }
 
-// A number beyond 32 bits would count as missing: the longest wait as none, and the highest count as 1.
+// A peer treats a number that exceeds 32 bits as missing. Without a cap, the longest wait would become no wait, and the
+// highest count would become 1.
 func TestNumbersSaturate(t *testing.T) {
 	longest := Millis{math.MaxInt32, true}
 	assert.Equal(t, longest, ParseRegister(Register{Wait: MillisOf(math.MaxInt64)}.Head()).Wait)
@@ -251,7 +253,8 @@ func TestTheHotPathAllocatesOnlyItsMaps(t *testing.T) {
 	}))
 }
 
-// Whatever a decoder makes of a head map survives encoding, so nodes agree on a request that they pass on.
+// Any decoded value must stay the same when it is encoded and decoded again, so that nodes agree on a forwarded
+// request.
 func FuzzDecoders(f *testing.F) {
 	var keys []string
 	values := []string{"", "0", "-1", "+7", "1e3", "128", "2147483648", "99999999999999999999", ",,", ":;:", "[::1%x]:1", "\xff\x00", `{"xid":1}`}

@@ -30,8 +30,13 @@ type Failure struct {
 
 // Head encodes e.
 func (e Failure) Head() Head {
-	return put(nil, protocol.HeadCode, string(e.Code), protocol.HeadStore, e.Store, protocol.HeadBusy, e.Busy.text(),
-		protocol.HeadLeaving, flagText(e.Leaving), protocol.HeadAgain, e.Again, protocol.HeadRefused, flagText(e.Final))
+	return put(nil,
+		protocol.HeadCode, string(e.Code),
+		protocol.HeadStore, e.Store,
+		protocol.HeadBusy, e.Busy.text(),
+		protocol.HeadLeaving, flagText(e.Leaving),
+		protocol.HeadAgain, e.Again,
+		protocol.HeadRefused, flagText(e.Final))
 }
 
 // ParseFailure decodes h.

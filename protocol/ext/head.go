@@ -45,6 +45,7 @@ func has(h Head, key string) bool {
 	return ok
 }
 
+// flagText returns "1" for a flag that is set. Otherwise it returns "", so that putNonEmpty omits the key.
 func flagText(set bool) string {
 	if set {
 		return "1"
@@ -52,7 +53,7 @@ func flagText(set bool) string {
 	return ""
 }
 
-// number formats n in decimal. If set is false, it returns "", so that put omits the key.
+// numberText formats n in decimal. If set is false, it returns "", so that putNonEmpty omits the key.
 func number(n int64, set bool) string {
 	if set {
 		return strconv.FormatInt(n, 10)
@@ -60,6 +61,8 @@ func number(n int64, set bool) string {
 	return ""
 }
 
+// parseNumber parses a signed decimal number that fits into the given number of bits. It returns 0 and false for any
+// other text.
 func parseNumber(text string, bits int) (n int64, ok bool) {
 	if text == "" { // strconv would allocate an error
 		return 0, false

@@ -102,6 +102,7 @@ const maxAnswer = 30_000
 // failure, because only failed results carry a message.
 func (r Report) Answer(request protocol.Message) protocol.Message {
 	data, _ := json.Marshal(r) // cannot fail: r has only strings and booleans
+	// Halve the size limit of each long field until the whole report fits.
 	for limit := maxAnswer / 2; len(data) > maxAnswer && limit > 0; limit /= 2 {
 		for _, text := range []*string{&r.Error, &r.Awaits, &r.Step.Input, &r.Step.Result} {
 			if len(*text) > limit {

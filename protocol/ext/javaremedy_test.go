@@ -12,7 +12,7 @@ func TestNoRemedyForJavaNamesTheGoSDK(t *testing.T) {
 		assert.Equal(t, kind.Remedy(), kind.RemedyFor(ClientGo))
 		assert.Contains(t, kind.RemedyFor(""), kind.Remedy())
 		assert.Contains(t, kind.RemedyFor(""), javaWordings[kind].inJava)
-		if kind == HazardSharedTable || kind == HazardTwoCoordinators { // only Go services cause these
+		if kind == HazardSharedTable || kind == HazardTwoCoordinators { // only Go services cause these hazards
 			continue
 		}
 		assert.NotRegexp(t, goAPI, kind.RemedyFor(ClientStarter), kind)

@@ -307,8 +307,13 @@ func ParseReportHazard(h Head) ReportHazard {
 	n, _ := parseNumber(h[protocol.HeadCount], 32)
 	branch, _ := parseNumber(h[protocol.HeadBranch], 64)
 	return ReportHazard{
-		Kind: HazardKind(h[protocol.HeadHazard]), Cause: h[protocol.HeadCause], Count: max(int(n), 1),
-		BusinessKey: h[protocol.HeadBusinessKey], Call: h[protocol.HeadCall], Table: h[protocol.HeadTable], Branch: branch,
+		Kind:        HazardKind(h[protocol.HeadHazard]),
+		Cause:       h[protocol.HeadCause],
+		Count:       max(int(n), 1),
+		BusinessKey: h[protocol.HeadBusinessKey],
+		Call:        h[protocol.HeadCall],
+		Table:       h[protocol.HeadTable],
+		Branch:      branch,
 	}
 }
 

@@ -25,7 +25,10 @@ type Link struct {
 
 // Head encodes e.
 func (e Link) Head() Head {
-	return put(e.Capabilities.head(), protocol.HeadNode, e.Node, protocol.HeadMeant, e.Meant, protocol.HeadMember, e.Member,
+	return put(e.Capabilities.head(),
+		protocol.HeadNode, e.Node,
+		protocol.HeadMeant, e.Meant,
+		protocol.HeadMember, e.Member,
 		protocol.HeadHTTP, flagText(e.Capabilities.Has(CanHTTP)))
 }
 

@@ -178,7 +178,10 @@ type StaleWrite struct {
 
 // Head encodes e.
 func (e StaleWrite) Head() Head {
-	return put(nil, protocol.HeadStaleRow, number(int64(e.Index), true), protocol.HeadStaleColumn, e.Column, protocol.HeadStaleQuery, e.Query)
+	return put(nil,
+		protocol.HeadStaleRow, number(int64(e.Index), true),
+		protocol.HeadStaleColumn, e.Column,
+		protocol.HeadStaleQuery, e.Query)
 }
 
 // Describe returns a message that explains why the write was refused and how to fix that. rows must be the rows of the

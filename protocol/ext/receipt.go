@@ -95,6 +95,7 @@ func WithoutCallTimeout(call string) string {
 	return call
 }
 
+// isPath reports whether text has the form of a non-empty call path, such as "2.1.".
 func isPath(text string) bool {
 	return len(text) <= MaxPath && strings.HasSuffix(text, ".") && strings.Trim(text, ".0123456789abcdefghijklmnopqrstuvwxyz") == ""
 }
@@ -187,7 +188,7 @@ func (r Receipt) Within(room int) string {
 		// overrun is the number of bytes that encode may write beyond its limit: one more scope or typical path, and
 		// the digest.
 		overrun = 40
-		// least is enough for the transaction's id, and for the path and scope that a provisional receipt needs.
+		// minRoom is enough for the transaction's id, and for the path and scope that a provisional receipt needs.
 		least = 48
 	)
 	return r.encode(min(max(room-overrun, least), replyRoom))
@@ -242,10 +243,12 @@ func ParseReceipt(text string) (r Receipt, ok bool) {
 
 func base36(n uint64) string { return strconv.FormatUint(n, 36) }
 
+// appendPair appends "a:b", with both numbers in base 36.
 func appendPair(text []byte, a, b uint64) []byte {
 	return strconv.AppendUint(append(strconv.AppendUint(text, a, 36), ':'), b, 36)
 }
 
+// parsePair decodes the output of appendPair.
 func parsePair(text string) (a, b uint64, ok bool) {
 	first, second, _ := strings.Cut(text, ":")
 	a, errA := strconv.ParseUint(first, 36, 64)

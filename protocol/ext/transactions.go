@@ -41,8 +41,13 @@ type Begin struct {
 
 // Head encodes e.
 func (e Begin) Head() Head {
-	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency, protocol.HeadChecked, flagText(e.Checked),
-		protocol.HeadKeepAlive, flagText(e.KeepAlive), protocol.HeadTimeout, e.Timeout.text(), protocol.HeadRetryOf, e.RetryOf,
+	return put(nil,
+		protocol.HeadBusinessKey, e.BusinessKey,
+		protocol.HeadClaim, e.Idempotency,
+		protocol.HeadChecked, flagText(e.Checked),
+		protocol.HeadKeepAlive, flagText(e.KeepAlive),
+		protocol.HeadTimeout, e.Timeout.text(),
+		protocol.HeadRetryOf, e.RetryOf,
 		protocol.HeadInside, e.Inside)
 }
 
@@ -50,9 +55,13 @@ func (e Begin) Head() Head {
 func ParseBegin(h Head) Begin {
 	timeout, valid := parseNumber(h[protocol.HeadTimeout], 64)
 	return Begin{
-		BusinessKey: h[protocol.HeadBusinessKey], Idempotency: h[protocol.HeadClaim], Checked: h[protocol.HeadChecked] != "",
-		KeepAlive: h[protocol.HeadKeepAlive] != "", Timeout: Millis{timeout, valid}, RetryOf: h[protocol.HeadRetryOf],
-		Inside: h[protocol.HeadInside],
+		BusinessKey: h[protocol.HeadBusinessKey],
+		Idempotency: h[protocol.HeadClaim],
+		Checked:     h[protocol.HeadChecked] != "",
+		KeepAlive:   h[protocol.HeadKeepAlive] != "",
+		Timeout:     Millis{timeout, valid},
+		RetryOf:     h[protocol.HeadRetryOf],
+		Inside:      h[protocol.HeadInside],
 	}
 }
 
@@ -129,8 +138,12 @@ func ParseCommit(h Head) Commit {
 	}
 	r, _ := ParseReceipt(h[protocol.HeadReceipt])
 	return Commit{
-		Receipt: &r, Checked: h[protocol.HeadChecked] != "", Calls: CallNames(h[protocol.HeadCalls]), RollbackOnXAFailure: onXAFailure,
-		Periods: Periods(h[protocol.HeadPeriods]), RollbackOnFailedCalls: h[protocol.HeadFailedCalls] != "",
+		Receipt:               &r,
+		Checked:               h[protocol.HeadChecked] != "",
+		Calls:                 CallNames(h[protocol.HeadCalls]),
+		RollbackOnXAFailure:   onXAFailure,
+		Periods:               Periods(h[protocol.HeadPeriods]),
+		RollbackOnFailedCalls: h[protocol.HeadFailedCalls] != "",
 	}
 }
 
@@ -150,7 +163,10 @@ type Verdict struct {
 
 // Head encodes e.
 func (e Verdict) Head() Head {
-	return put(nil, protocol.HeadCompared, flagText(e.Compared), protocol.HeadMismatch, e.Mismatch, protocol.HeadHazard, string(e.Kind),
+	return put(nil,
+		protocol.HeadCompared, flagText(e.Compared),
+		protocol.HeadMismatch, e.Mismatch,
+		protocol.HeadHazard, string(e.Kind),
 		protocol.HeadCall, e.Call)
 }
 
@@ -193,7 +209,9 @@ type Outcome struct {
 
 // Head encodes e.
 func (e Outcome) Head() Head {
-	return put(e.Conflict.Head(), protocol.HeadStatus, number(int64(e.Status), true), protocol.HeadNever, flagText(e.NeverCommitted))
+	return put(e.Conflict.Head(),
+		protocol.HeadStatus, number(int64(e.Status), true),
+		protocol.HeadNever, flagText(e.NeverCommitted))
 }
 
 // ParseOutcome decodes h, and reports whether h has a status. A status that cannot be parsed is decoded as Seata's
@@ -230,7 +248,10 @@ func (e Register) Head() Head { return e.AddTo(nil) }
 
 // AddTo encodes e into h and returns the map, so that a caller can reuse a map. h may be nil.
 func (e Register) AddTo(h Head) Head {
-	return put(h, protocol.HeadRequest, e.RequestKey, protocol.HeadWait, e.Wait.text(), protocol.HeadShared, number(int64(e.Shared), e.Shared > 0),
+	return put(h,
+		protocol.HeadRequest, e.RequestKey,
+		protocol.HeadWait, e.Wait.text(),
+		protocol.HeadShared, number(int64(e.Shared), e.Shared > 0),
 		protocol.HeadLockGroups, string(e.Groups))
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// captured is a frame that Java Seata sent, with the header as captured.
+// capturedFrame is a frame that Seata's Java implementation has sent, together with its recorded header fields.
 type captured struct {
 	HeadLen     int    `json:"head_len"`
 	MessageType byte   `json:"message_type"`
@@ -48,7 +48,7 @@ func loadCaptured(tb testing.TB) []captured {
 	return all
 }
 
-// A header field at the wrong place, or of the wrong width, turns this red.
+// This test fails if a header field has the wrong offset or width.
 func TestCapturedFramesDecodeAndEncodeBack(t *testing.T) {
 	all := loadCaptured(t)
 	require.NotEmpty(t, all)
@@ -86,7 +86,7 @@ func TestHeadMap(t *testing.T) {
 	assert.Equal(t, f, got)
 }
 
-// Java tells a null value from an empty one; we read both as empty.
+// Java distinguishes a null value from an empty value. This package decodes both as empty.
 func TestANullValueIsEmpty(t *testing.T) {
 	f, err := frame.Decode(unhex(t, "dada01 00000016 0016 00 01 00 00000001 0002 6b31 ffff"))
 	require.NoError(t, err)
@@ -167,8 +167,8 @@ func TestWhatAppendRefuses(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// check decodes foreign bytes: a typed error, or a frame that is encoded and
-// decoded to itself.
+// checkDecode decodes arbitrary bytes. The result must be either one of the package's sentinel errors, or a frame that
+// stays the same when it is encoded and decoded again.
 func check(tb testing.TB, b []byte) {
 	f, err := frame.Decode(b)
 	if err != nil {
@@ -203,7 +203,7 @@ func TestDamagedFrames(t *testing.T) {
 		for n := range b {
 			check(t, b[:n])
 		}
-		// The body is opaque here: flips of its bits are the serializer's matter.
+		// This package does not interpret the body, so the serializers' tests cover flipped bits in the body.
 		for i := range min(len(b), 40) {
 			for bit := range 8 {
 				b[i] ^= 1 << bit

@@ -65,6 +65,8 @@ func decodeHead(b []byte) (map[string]string, error) {
 	return head, nil
 }
 
+// cutText decodes the string at the start of b, which has a signed 2-byte length. It returns the remaining input as
+// rest.
 func cutText(b string) (s string, isNull bool, rest string, err error) {
 	if len(b) < 2 {
 		return "", false, "", fmt.Errorf("%w: it ends within a length", ErrHead)

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// golden0 is a frame of version 0 that a Java encoder wrote.
+// golden0 is a version 0 frame that a Java encoder has written.
 type golden0 struct{ By, Name, Hex string }
 
 func loadGolden0(tb testing.TB) []golden0 {
@@ -33,9 +33,8 @@ func loadGolden0(tb testing.TB) []golden0 {
 	return all
 }
 
-// What Java's encoders wrote is read with the right header fields, and written
-// back to the same bytes but for the one-way flag of answers, which Seata 0.6
-// set and 2.5 does not.
+// Frames from Java's encoders must decode to the right header fields, and encode back to the same bytes. The only
+// exception is the one-way flag of responses, which Seata 0.6 sets and Seata 2.5 does not.
 func TestGoldenFramesOfVersion0(t *testing.T) {
 	headers := map[string]frame.Frame{
 		"RegisterTM":           {MessageType: frame.Request, ID: 1, TypeCode: 101},
@@ -112,7 +111,7 @@ func TestWhatVersion0CannotWrite(t *testing.T) {
 	}
 }
 
-// A connection keeps to the version of its first frame.
+// All frames of a connection must have the version of its first frame.
 func TestVersionsDoNotMix(t *testing.T) {
 	_, _, err := frame.Header0(unhex(t, "dada0100000010001003010000000001"))
 	require.ErrorIs(t, err, frame.ErrVersion)

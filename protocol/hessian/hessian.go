@@ -124,8 +124,8 @@ type field struct {
 	value any
 }
 
-// messageList is the field value for the messages inside a merged message. array is true if Java declares the field as
-// an array instead of a List.
+// messageList is the field value for the messages inside a merged message. isArray is true if Java declares the field
+// as an array instead of a List.
 type messageList struct {
 	messages *[]protocol.Message
 	array    bool

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// javaBody is a message as Java's seata and hessian codecs wrote it.
+// javaBody is one message, as encoded by Java's seata codec and by its hessian codec.
 type javaBody struct {
 	Class          string
 	Seata, Hessian string
@@ -27,7 +27,7 @@ type javaBody struct {
 	message        protocol.Message
 }
 
-// loadJava reads testdata/java.jsonl, which test/javaclient wrote and compares.
+// loadJava reads testdata/java.jsonl. The tests in test/javaclient write that file and check it.
 func loadJava(tb testing.TB) []javaBody {
 	tb.Helper()
 	data, err := os.ReadFile("testdata/java.jsonl")
@@ -50,8 +50,7 @@ func loadJava(tb testing.TB) []javaBody {
 	return all
 }
 
-// A field, class or reference that is read or written otherwise than in Java
-// turns this red.
+// This test fails if a field, class or reference is read or written differently than in Java.
 func TestJavasBodies(t *testing.T) {
 	exact := 0
 	for _, b := range loadJava(t) {
@@ -65,7 +64,7 @@ func TestJavasBodies(t *testing.T) {
 			exact++
 			continue
 		}
-		// Java writes some empty texts as such; ours are null.
+		// Java writes some empty strings as empty strings, while this package writes them as null.
 		require.Len(t, ours, len(b.body))
 		for i := range ours {
 			if ours[i] != b.body[i] {
@@ -76,7 +75,7 @@ func TestJavasBodies(t *testing.T) {
 	assert.Greater(t, exact, 60)
 }
 
-// filled is one message of every type with all its fields.
+// filledMessages returns one message of every type, with all fields set.
 func filled() []protocol.Message {
 	all := codectest.EveryMessage()
 	for _, m := range all {
@@ -85,7 +84,7 @@ func filled() []protocol.Message {
 	return all
 }
 
-// A field that is lost, swapped with another of its kind, or cut turns this red.
+// This test fails if a field is lost, truncated, or swapped with another field of the same type.
 func TestEveryMessageSurvivesTheRoundTrip(t *testing.T) {
 	all := filled()
 	ids := make([]int32, len(all))
@@ -127,7 +126,7 @@ func TestAFailureMessageIsMadeUTF8(t *testing.T) {
 	assert.Equal(t, "key \ufffd!", got.(*protocol.BranchReportResult).Message)
 }
 
-// text is a short text of hessian in hexadecimal.
+// textHex returns the Hessian encoding of a short string, in hexadecimal.
 func text(s string) string {
 	if len(s) > 31 {
 		return "30" + hex.EncodeToString(append([]byte{byte(len(s))}, s...))
@@ -135,7 +134,7 @@ func text(s string) string {
 	return hex.EncodeToString(append([]byte{byte(len(s))}, s...))
 }
 
-// define is the definition of a class of the protocol in hexadecimal.
+// classDefinitionHex returns the Hessian definition of a protocol class, in hexadecimal.
 func define(class string, fields ...string) string {
 	d := "43" + text("org.apache.seata.core."+class) + hex.EncodeToString([]byte{byte(0x90 + len(fields))})
 	for _, f := range fields {
@@ -228,7 +227,7 @@ func TestWhatDecodeRefuses(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			m, _, err := hessian.Decode(unhex(t, c.body))
-			if c.want == nil { // what follows on a message is not read
+			if c.want == nil { // the decoder ignores bytes after the message
 				require.NoError(t, err)
 				return
 			}

@@ -21,8 +21,8 @@ const (
 	maxRefs = MaxMerged + 1<<10
 )
 
-// definition is a class definition read from the body. Hessian sends the name and the field names of a class once, and
-// each object then refers to that definition by its index.
+// classDefinition is a class definition read from the body. Hessian sends the name and the field names of a class once,
+// and each object then refers to that definition by its index.
 type definition struct {
 	class  string
 	fields []string
@@ -33,13 +33,13 @@ type definition struct {
 type reader struct {
 	b         []byte
 	pos       int
-	names     codec.Names
+	names     codec.Names // the Java package of the body's classes
 	err       error
-	outermost protocol.Message
-	inMerged  bool
+	outermost protocol.Message // the top-level message, whose type is reported in errors
+	inMerged  bool             // true once the list of a merged message has begun; such lists must not nest
 
-	classes []definition
-	types   []string
+	classes []definition // the class definitions read so far
+	types   []string     // the list types read so far, which later lists may refer to by index
 	// refs has an entry for each object and list read so far, because Hessian's back-references are indexes into that
 	// sequence. The entry for an enumeration value holds its class, and the constant's name as the only field. All
 	// other entries are empty.
@@ -142,6 +142,7 @@ func (r *reader) complete(m protocol.Message, codeGiven bool) {
 	}
 }
 
+// deriveResultCode marks an accepted registration as successful if the body had no result code.
 func deriveCode(r *protocol.Result, identified, codeGiven bool) {
 	if identified && !codeGiven {
 		r.Code = protocol.ResultSuccess
@@ -155,6 +156,8 @@ func notNil(messages []protocol.Message) []protocol.Message {
 	return messages
 }
 
+// checkIDs fails unless a merged message has one request id for each message. If optional is true, it may also have no
+// ids at all.
 func (r *reader) checkIDs(ids, messages int, optional bool) {
 	if ids != messages && (ids != 0 || !optional) {
 		r.fail(codec.ErrInvalid, "%d ids for %d messages", ids, messages)
@@ -379,7 +382,7 @@ func (r *reader) list(tag byte) int {
 // type does not affect how the elements are decoded.
 func (r *reader) listType() {
 	tag := r.peek()
-	if isInt(tag) {
+	if isInt(tag) { // the index of an earlier type
 		n := r.int(r.next())
 		if r.err == nil && (n < 0 || int(n) >= len(r.types)) {
 			r.fail(codec.ErrInvalid, "type %d of %d", n, len(r.types))
@@ -458,17 +461,20 @@ func (r *reader) skip(depth int) {
 	}
 }
 
+// isInt reports whether tag starts a 32-bit integer in any of the encodings that readInt accepts.
 func isInt(tag byte) bool { return tag == tagInt || tag >= 0x80 && tag <= 0xd7 }
 
+// readInt reads a 32-bit integer. In the compact encodings, the tag itself holds the number's highest bits, as its
+// distance from the tag that means zero. For example, the single byte 0x91 is 1, and the bytes 0xc9 0x02 are 0x102.
 func (r *reader) int(tag byte) int32 {
 	switch {
-	case tag >= 0x80 && tag <= 0xbf:
+	case tag >= 0x80 && tag <= 0xbf: // one byte
 		return int32(tag) - 0x90
-	case tag >= 0xc0 && tag <= 0xcf:
+	case tag >= 0xc0 && tag <= 0xcf: // two bytes
 		if p := r.take(1); p != nil {
 			return (int32(tag)-0xc8)<<8 + int32(p[0])
 		}
-	case tag >= 0xd0 && tag <= 0xd7:
+	case tag >= 0xd0 && tag <= 0xd7: // three bytes
 		if p := r.take(2); p != nil {
 			return (int32(tag)-0xd4)<<16 + int32(binary.BigEndian.Uint16(p))
 		}
@@ -482,19 +488,21 @@ func (r *reader) int(tag byte) int32 {
 	return 0
 }
 
+// isLong reports whether tag starts a 64-bit integer in any of the encodings that readLong accepts.
 func isLong(tag byte) bool {
 	return tag == tagLong || tag == tagLongOfInt || tag >= 0x38 && tag <= 0x3f || tag >= 0xd8
 }
 
+// readLong reads a 64-bit integer. Its compact encodings work as in readInt, but use other tags.
 func (r *reader) long(tag byte) int64 {
 	switch {
-	case tag >= 0xd8 && tag <= 0xef:
+	case tag >= 0xd8 && tag <= 0xef: // one byte
 		return int64(tag) - 0xe0
-	case tag >= 0xf0:
+	case tag >= 0xf0: // two bytes
 		if p := r.take(1); p != nil {
 			return (int64(tag)-0xf8)<<8 + int64(p[0])
 		}
-	case tag >= 0x38 && tag <= 0x3f:
+	case tag >= 0x38 && tag <= 0x3f: // three bytes
 		if p := r.take(2); p != nil {
 			return (int64(tag)-0x3c)<<16 + int64(binary.BigEndian.Uint16(p))
 		}
@@ -532,7 +540,7 @@ func (r *reader) text(tag byte) string {
 
 // part reads one chunk of a string, or its final part.
 func (r *reader) part(tag byte) string {
-	n := 0
+	n := 0 // the length in UTF-16 code units, each of which takes at least one byte
 	switch {
 	case r.err != nil:
 	case tag <= maxShortString:
@@ -596,13 +604,13 @@ func (r *reader) unit() rune {
 	first := r.next()
 	switch {
 	case r.err != nil:
-	case first < 0x80:
+	case first < 0x80: // 0xxxxxxx
 		return rune(first)
-	case first&0xe0 == 0xc0:
+	case first&0xe0 == 0xc0: // 110xxxxx 10xxxxxx
 		if p := r.take(1); p != nil && p[0]&0xc0 == 0x80 {
 			return rune(first&0x1f)<<6 | rune(p[0]&0x3f)
 		}
-	case first&0xf0 == 0xe0:
+	case first&0xf0 == 0xe0: // 1110xxxx 10xxxxxx 10xxxxxx
 		if p := r.take(2); p != nil && p[0]&0xc0 == 0x80 && p[1]&0xc0 == 0x80 {
 			return rune(first&0x0f)<<12 | rune(p[0]&0x3f)<<6 | rune(p[1]&0x3f)
 		}

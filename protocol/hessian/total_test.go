@@ -12,13 +12,12 @@ import (
 
 var whole = codectest.Codec{Decode: hessian.Decode, Append: hessian.Append}
 
-// few has a body of every class.
+// oneBodyPerClass returns one Java body for each message class.
 func few(tb testing.TB) []javaBody {
 	return codectest.Few(loadJava(tb), 1, func(b javaBody) string { return b.Class })
 }
 
-// Damaged bytes must not panic, hang, or be taken for something that cannot be
-// written back.
+// Decoding a damaged body must not panic, hang, or return a message that cannot be encoded again.
 func TestDamagedBodies(t *testing.T) {
 	for _, c := range few(t) {
 		codectest.EachDamage(c.body, func(damaged []byte) { whole.Check(t, damaged) })

@@ -45,7 +45,7 @@ type writer struct {
 	err      error
 	// classes lists the classes whose definitions have been written, in the order of their indexes.
 	classes []string
-	// refs counts the objects and lists written so far. Java numbers all of them for back-references.
+	// refCount counts the objects and lists written so far. Java numbers all of them for back-references.
 	refs int
 	// enums lists the enumeration values written so far. Each is written once, and then referred to.
 	enums []enumRef
@@ -207,6 +207,7 @@ func (w *writer) text(s string) {
 	w.units(s)
 }
 
+// writeCodeUnits appends the UTF-16 code units of s, each encoded separately in UTF-8.
 func (w *writer) units(s string) {
 	for _, r := range s {
 		if r <= math.MaxUint16 {
@@ -232,6 +233,8 @@ func utf16Len(s string) int {
 	return n
 }
 
+// writeInt appends v in its shortest encoding. The compact encodings take one, two or three bytes. Their tag is the tag
+// that means zero, such as 0x90, plus the number's highest bits.
 func (w *writer) int(v int32) {
 	switch {
 	case v >= -0x10 && v <= 0x2f:
@@ -245,6 +248,7 @@ func (w *writer) int(v int32) {
 	}
 }
 
+// writeLong is like writeInt, for a 64-bit integer, which has other tags.
 func (w *writer) long(v int64) {
 	switch {
 	case v >= -0x08 && v <= 0x0f:

@@ -62,7 +62,7 @@ func (c *coder) short(n int) {
 	c.fail(ErrTruncated, "%d bytes wanted, %d remain", n, c.remaining())
 }
 
-// ended reports whether a body that is being decoded ends here, between two fields. It is always false for a stream,
+// atEnd reports whether a body that is being decoded ends here, between two fields. It is always false for a stream,
 // because peers that use version 0 never omit fields.
 func (c *coder) ended() bool { return !c.encoding && !c.stream && c.remaining() == 0 }
 
@@ -187,7 +187,7 @@ func (c *coder) typed(m protocol.Message) {
 	c.fields(m)
 }
 
-// next reads a type code and the message of that type.
+// readWithTypeCode reads a type code and the message of that type.
 func (c *coder) next() protocol.Message {
 	var code int16
 	c.int16(&code)

@@ -15,8 +15,8 @@ func loadCaptured(tb testing.TB) []codectest.Captured {
 	return codectest.LoadCaptured(tb, "../testdata", 1)
 }
 
-// A field read in the wrong order, width or place, or written otherwise than
-// Java writes it, turns this red.
+// This test fails if a field is read in the wrong order, with the wrong width or at the wrong offset, or if it is
+// written differently than in Java.
 func TestCapturedBodiesDecodeAsInJavaAndEncodeBack(t *testing.T) {
 	for _, c := range loadCaptured(t) {
 		t.Run(c.Name, func(t *testing.T) {

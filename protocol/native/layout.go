@@ -58,7 +58,8 @@ func (c *coder) fields(m protocol.Message) {
 	}
 }
 
-// envelope continues fields for registrations, and for messages that contain other messages.
+// registrationOrMergedFields is the part of the method fields that handles registrations, and messages that contain
+// other messages.
 func (c *coder) envelope(m protocol.Message) {
 	switch m := m.(type) {
 	case *protocol.RegisterTM:
@@ -84,6 +85,7 @@ func (c *coder) envelope(m protocol.Message) {
 	}
 }
 
+// result encodes or decodes a result code. Only a failed result is followed by a message.
 func (c *coder) result(r *protocol.Result) {
 	octet(c, &r.Code)
 	if c.err == nil && r.Code > protocol.ResultSuccess {
@@ -141,6 +143,7 @@ func (c *coder) outcome(o *protocol.BranchOutcome) {
 	octet(c, &o.Status)
 }
 
+// undoLogDelete encodes or decodes an UndoLogDelete. The body may end between any two fields.
 func (c *coder) undoLogDelete(m *protocol.UndoLogDelete) {
 	octet(c, &m.Type)
 	if c.ended() {
@@ -153,6 +156,7 @@ func (c *coder) undoLogDelete(m *protocol.UndoLogDelete) {
 	c.int16(&m.SaveDays)
 }
 
+// identity encodes or decodes the client's identity in a registration. The body may end between any two fields.
 func (c *coder) identity(i *protocol.Identity) {
 	for _, s := range []*string{&i.Version, &i.ApplicationID, &i.Group, &i.ExtraData} {
 		if c.ended() {

@@ -45,7 +45,7 @@ func (c *coder) appendMerged(messages []protocol.Message, ids *[]int32, rule idR
 		return
 	}
 	start := len(c.b)
-	c.b = append(c.b, 0, 0, 0, 0)
+	c.b = append(c.b, 0, 0, 0, 0) // the length, which is filled in at the end
 	c.b = binary.BigEndian.AppendUint16(c.b, uint16(len(messages)))
 	for _, m := range messages {
 		if m == nil {
@@ -79,8 +79,9 @@ func (c *coder) readMerged(messages *[]protocol.Message, ids *[]int32, rule idRu
 		c.short(int(length))
 		return
 	}
+
 	c.inMerged = true
-	c.b = c.b[:c.pos+int(length)]
+	c.b = c.b[:c.pos+int(length)] // the bundled messages must not reach beyond the declared length
 	c.int16(&count)
 	if c.err != nil {
 		return

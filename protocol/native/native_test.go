@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// A field that is lost, swapped with another of its kind, or cut turns this red.
+// This test fails if a field is lost, truncated, or swapped with another field of the same type.
 func TestEveryMessageSurvivesTheRoundTrip(t *testing.T) {
 	var filled []protocol.Message
 	for _, m := range codectest.EveryMessage() {
@@ -142,7 +142,8 @@ func TestWhatAppendRefuses(t *testing.T) {
 	}
 }
 
-// A message is explanation only: one that is too long must not cost the answer.
+// A failure's message is only informational. If it is too long, it must be truncated, so that the response can still be
+// sent.
 func TestAFailureMessageIsCutBetweenCharacters(t *testing.T) {
 	m := &protocol.BranchReportResult{TxResult: protocol.Failure(protocol.ExceptionIO, strings.Repeat("桥", 20_000))}
 	body, err := native.Append(nil, m)
@@ -153,8 +154,8 @@ func TestAFailureMessageIsCutBetweenCharacters(t *testing.T) {
 	assert.Len(t, m.Message, 60_000, "the caller's message is unchanged")
 }
 
-// The hot path: a message costs itself and one string for all its texts;
-// writing one costs nothing.
+// The codec is on the hot path. Decoding may allocate only the message and one string for all its text fields. Encoding
+// must not allocate.
 func TestAllocations(t *testing.T) {
 	m := &protocol.BranchRegister{XID: "192.0.2.2:8091:42", ResourceID: "jdbc:mysql://h:3306/d", LockKey: "t:1"}
 	body, err := native.Append(nil, m)

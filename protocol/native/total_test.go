@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// check decodes foreign bytes. The outcome must be a typed error, or a message
-// that is encoded and decoded to itself.
+// checkDecode decodes arbitrary bytes. The result must be either a *native.Error, or a message that stays the same when
+// it is encoded and decoded again.
 func check(tb testing.TB, body []byte) {
 	m, err := native.Decode(body)
 	if err != nil {
@@ -32,13 +32,12 @@ func check(tb testing.TB, body []byte) {
 	}
 }
 
-// few has at most n bodies of every class.
+// sampleBodies returns at most n captured bodies of each message class.
 func few(tb testing.TB, n int) []codectest.Captured {
 	return codectest.Few(loadCaptured(tb), n, func(c codectest.Captured) string { return c.Class })
 }
 
-// Damaged bytes must not panic, hang, or be taken for something that cannot be
-// written back.
+// Decoding a damaged body must not panic, hang, or return a message that cannot be encoded again.
 func TestDamagedBodies(t *testing.T) {
 	for _, c := range few(t, 5) {
 		codectest.EachDamage(c.Body, func(damaged []byte) { check(t, damaged) })
@@ -51,8 +50,8 @@ func TestDamagedBodiesCostLittleMemory(t *testing.T) {
 	}
 }
 
-// A merged message with whatever is in it: the bytes within get past the
-// length, and a decoded list is decoded again to itself.
+// This test wraps arbitrary bytes in a merged message with a correct length, so that they pass the length check. If the
+// message decodes, it must stay the same when it is encoded and decoded again.
 func FuzzMerged(f *testing.F) {
 	merged := map[string]bool{"MergedWarpMessage": true, "MergeResultMessage": true, "BatchResultMessage": true}
 	for _, c := range few(f, 4) {
@@ -61,7 +60,8 @@ func FuzzMerged(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, kind uint8, count int16, inner []byte) {
-		// In this order the type codes of the seeds pick themselves.
+		// The order is chosen so that a seed's type code, modulo the length of the list, is the index of that same type
+		// code.
 		kinds := []protocol.TypeCode{protocol.TypeMergedResult, protocol.TypeBatchResult, protocol.TypeMerged}
 		body := binary.BigEndian.AppendUint16(nil, uint16(kinds[int(kind)%len(kinds)]))
 		body = binary.BigEndian.AppendUint32(body, uint32(2+len(inner)))

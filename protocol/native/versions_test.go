@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// The bytes are those of Java's AbstractIdentifyResponseCodecV2: a result code,
-// its message when it failed, then what versions 0 and 1 have.
+// The expected bytes are the output of Java's AbstractIdentifyResponseCodecV2: a result code, a message if the
+// registration failed, and then the fields of versions 0 and 1.
 func TestRegistrationResultsOfVersion2(t *testing.T) {
 	ok := protocol.Result{Code: protocol.ResultSuccess}
 	refused := protocol.Result{Code: protocol.ResultFailed, Message: "no"}
@@ -39,8 +39,8 @@ func TestRegistrationResultsOfVersion2(t *testing.T) {
 	require.ErrorIs(t, err, native.ErrInvalid)
 }
 
-// streamed are bodies of version 0 with their type codes: whole messages of
-// every kind, of which no field may be left out.
+// streamedMessages returns messages of every type, to be encoded as bodies of version 0. Such bodies must not omit any
+// field.
 func streamed() []protocol.Message {
 	parts := []protocol.Message{
 		&protocol.GlobalBegin{TimeoutMillis: 1, Name: "n"}, &protocol.GlobalCommit{Global: protocol.Global{XID: "x"}},
@@ -51,9 +51,8 @@ func streamed() []protocol.Message {
 		&protocol.BranchRegister{XID: "x", LockKey: "t:1"})
 }
 
-// Every message is found whole in a stream, whatever follows it, and every part
-// of it asks for more, though never for more than is missing: the next frame
-// might never come.
+// Next must find each complete message in a stream, regardless of the bytes that follow it. For an incomplete message,
+// Next must ask for more bytes, but never for more than are missing, because the next frame might never come.
 func TestNextFindsTheEndOfEachMessage(t *testing.T) {
 	for _, m := range streamed() {
 		b, err := native.AppendFields(nil, m)
@@ -100,8 +99,8 @@ func TestWhatNextRefuses(t *testing.T) {
 	}
 }
 
-// checkNext reads foreign bytes as a stream: a typed error, a wish for more, or
-// a message within b that is written and read to itself.
+// checkNext decodes arbitrary bytes as a stream. The result must be a *native.Error, a request for more bytes, or a
+// message that lies within b and stays the same when it is encoded and decoded again.
 func checkNext(tb testing.TB, code protocol.TypeCode, b []byte) {
 	m, n, err := native.Next(code, b)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/pb"
 )
 
-// javaAny is what the client of Java Seata 2.5.0 sent over gRPC in codec 40.
+// javaAny is a body that the Java client of Seata 2.5.0 has sent over gRPC, in codec 40.
 const javaAny = "0a4d747970652e676f6f676c65617069732e636f6d2f6f72672e6170616368652e73656174612e70726f746f636f6c2e70726f746f6275662e5265676973" +
 	"746572544d5265717565737450726f746f12ac010aa9010a0208651205322e352e301a03617070221064656661756c745f74785f67726f75702a8401616b3d" +
 	"6e756c6c0a6469676573743d64656661756c745f74785f67726f75702c3139322e302e322e322c313739353732353431303136390a74696d657374616d703d" +
@@ -36,7 +36,7 @@ func TestAnyIsJavas(t *testing.T) {
 	assert.Equal(t, javaAny, hex.EncodeToString(back))
 }
 
-// In an Any a message is what it is in codec 2, and so is a list of them.
+// Every message, including a merged message, must decode to the same value from an Any as from codec 2.
 func TestEveryMessageSurvivesAny(t *testing.T) {
 	all := filled()
 	for _, m := range append(all, &protocol.MergedResult{Messages: all[:3]}) {

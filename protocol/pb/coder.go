@@ -36,17 +36,17 @@ type coder struct {
 	err      error
 
 	// The remaining fields are used only for decoding.
-	pos    int // the parse position, which errors report
-	text   string
+	pos    int             // the parse position, which errors report
+	text   string          // the shared copy of b (see sharedMax), made when first needed
 	scopes [maxDepth]scope // the fields of the open messages, outermost first
-	depth  int
+	depth  int             // the index of the current scope in scopes
 }
 
 // scope holds the parsed fields of one Protobuf message, indexed by field number.
 type scope [maxField + 1]field
 
-// field is a parsed Protobuf field. The value of a varint is in number. The value of a length-delimited field is the
-// range from start to end in the body.
+// field is a parsed Protobuf field. The value of a varint field is in varint. The value of a length-delimited field is
+// the range from start to end in the body.
 type field struct {
 	wire       protowire.Type
 	present    bool
@@ -147,11 +147,12 @@ func (c *coder) take(number protowire.Number, wire protowire.Type) field {
 	return f
 }
 
-// open starts the nested message in the field with the given number. The caller must pass the returned mark to close.
+// openNested starts the nested message in the field with the given number. The caller must pass the returned mark to
+// closeNested.
 func (c *coder) open(number protowire.Number) (mark int) {
 	if c.encoding {
 		c.b = protowire.AppendTag(c.b, number, protowire.BytesType)
-		c.b = append(c.b, 0)
+		c.b = append(c.b, 0) // reserve one byte for the length
 		return len(c.b)
 	}
 	f := c.take(number, protowire.BytesType)
@@ -164,8 +165,8 @@ func (c *coder) open(number protowire.Number) (mark int) {
 	return 0
 }
 
-// close ends a nested message. When encoding, it writes the message's length into the byte that open has reserved, and
-// moves the message if the length needs more bytes.
+// closeNested ends a nested message. When encoding, it writes the message's length into the byte that openNested has
+// reserved, and moves the message if the length needs more bytes.
 func (c *coder) close(mark int) {
 	if !c.encoding {
 		c.depth--
@@ -176,7 +177,7 @@ func (c *coder) close(mark int) {
 		c.b = append(c.b, make([]byte, more)...)
 		copy(c.b[mark+more:], c.b[mark:mark+n])
 	}
-	protowire.AppendVarint(c.b[:mark-1], uint64(n))
+	protowire.AppendVarint(c.b[:mark-1], uint64(n)) // overwrites the reserved bytes in place
 }
 
 func (c *coder) int64(number protowire.Number, v *int64) {

@@ -71,7 +71,7 @@ func (c *coder) fields(m protocol.Message) {
 	}
 }
 
-// envelope continues fields for registrations and their responses.
+// registrationFields is the part of the method fields that handles registrations and their responses.
 func (c *coder) envelope(m protocol.Message) {
 	code := m.TypeCode()
 	switch m := m.(type) {
@@ -221,7 +221,7 @@ func (c *coder) identified(code protocol.TypeCode, r *protocol.Result, ok *bool,
 	c.close(mark)
 }
 
-// list points to the contents of a merged message: the bundled messages and their request ids.
+// mergedList points to the contents of a merged message: the bundled messages and their request ids.
 type list struct {
 	messages *[]protocol.Message
 	ids      *[]int32 // nil if the message type has no ids
@@ -307,6 +307,7 @@ func (c *coder) named(m protocol.Message, name string) {
 	c.close(value)
 }
 
+// readList decodes the merged message in b[start:end] into l.
 func (c *coder) readList(l list, start, end int) {
 	if c.inMerged {
 		c.fail(codec.ErrNested, "at most one level is allowed")
@@ -332,6 +333,7 @@ func (c *coder) readList(l list, start, end int) {
 	}
 }
 
+// readAny decodes the message that the google.protobuf.Any in f wraps.
 func (c *coder) readAny(f field) protocol.Message {
 	var a scope
 	c.parse(&a, f.start, f.end)

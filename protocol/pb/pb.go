@@ -50,8 +50,8 @@ func (c *coder) typed(m protocol.Message) {
 	c.message(m, 0, 0)
 }
 
-// next reads a message's name, and then the message. If the name is known, it returns a message even after an error, so
-// that the error can report the message's type.
+// readWithName reads a message's name, and then the message. If the name is known, it returns a message even after an
+// error, so that the error can report the message's type.
 func (c *coder) next() protocol.Message {
 	if len(c.b) < nameLenBytes {
 		c.fail(codec.ErrTruncated, "%d bytes where the length of a name has %d", len(c.b), nameLenBytes)
@@ -119,14 +119,14 @@ func nameOf(code protocol.TypeCode) string {
 	return ""
 }
 
-// kind maps a message type to its Protobuf name.
+// messageName maps a message type to its Protobuf name.
 type kind struct {
 	code protocol.TypeCode
 	name string
 }
 
-// kinds lists all messages of the format. The most frequent come first, because the list is searched linearly. It is
-// read-only.
+// messageNames lists all messages of the format. The most frequent come first, because the list is searched linearly.
+// It is read-only.
 var kinds = [...]kind{
 	{protocol.TypeMerged, "MergedWarpMessageProto"},
 	{protocol.TypeBranchRegister, "BranchRegisterRequestProto"},

@@ -19,12 +19,11 @@ func loadCaptured(tb testing.TB) []codectest.Captured {
 	return codectest.LoadCaptured(tb, "../testdata", 2)
 }
 
-// A field with a wrong number or type, or written otherwise than Java writes it,
-// turns this red.
+// This test fails if a field has the wrong number or type, or is written differently than in Java.
 func TestCapturedBodiesDecodeAsInJavaAndEncodeBack(t *testing.T) {
 	for _, c := range loadCaptured(t) {
 		t.Run(c.Name, func(t *testing.T) {
-			// Java prints a field that this vocabulary has no use for.
+			// Java prints the field extraData even for messages whose Go type does not have it.
 			delete(c.Decoded, "extraData")
 			m, names, err := pb.Decode(c.Body)
 			require.NoError(t, err)
@@ -40,7 +39,7 @@ func TestCapturedBodiesDecodeAsInJavaAndEncodeBack(t *testing.T) {
 	}
 }
 
-// extraData is the field of m that the format carries, or nil.
+// extraData returns a pointer to the field ExtraData of m, or nil if the format carries no such field for m.
 func extraData(m protocol.Message) *string {
 	switch m := m.(type) {
 	case *protocol.RegisterTM:
@@ -61,7 +60,7 @@ func extraData(m protocol.Message) *string {
 	return nil
 }
 
-// filled is one message of every type that the format has, with all its fields.
+// filledMessages returns one message of every type that the format supports, with all fields set.
 func filled() []protocol.Message {
 	var all []protocol.Message
 	for _, m := range codectest.EveryMessage() {
@@ -71,7 +70,7 @@ func filled() []protocol.Message {
 	return all
 }
 
-// A field that is lost, swapped with another of its kind, or cut turns this red.
+// This test fails if a field is lost, truncated, or swapped with another field of the same type.
 func TestEveryMessageSurvivesTheRoundTrip(t *testing.T) {
 	all := filled()
 	ids := make([]int32, len(all))
@@ -93,7 +92,7 @@ func TestEveryMessageSurvivesTheRoundTrip(t *testing.T) {
 	whole.Survives(t, all)
 }
 
-// What the format has no number for arrives as what a client treats alike.
+// A code that the format lacks must arrive as a code to which a client reacts in the same way.
 func TestNewerCodesArriveAsTheNearest(t *testing.T) {
 	exceptions := map[protocol.ExceptionCode]protocol.ExceptionCode{
 		protocol.ExceptionBeginFailed:                 protocol.ExceptionUnknown,
@@ -136,14 +135,16 @@ func roundTrip[M protocol.Message](t *testing.T, m M) M {
 	return got.(M)
 }
 
-// A failure's message only explains: bytes that protobuf forbids must not cost it.
+// A failure's message is only informational. Invalid UTF-8, which Protobuf forbids, must be replaced, so that the
+// response can still be sent.
 func TestAFailureMessageIsMadeUTF8(t *testing.T) {
 	m := &protocol.BranchReportResult{TxResult: protocol.Failure(protocol.ExceptionIO, "key \xff!")}
 	assert.Equal(t, "key \ufffd!", roundTrip(t, m).Message)
 	assert.Equal(t, "key \xff!", m.Message, "the caller's message is unchanged")
 }
 
-// body is a name and the bytes of a protobuf message in hexadecimal.
+// buildBody returns a body that consists of the given message name, followed by a Protobuf message that is given in
+// hexadecimal.
 func body(t *testing.T, name, message string) []byte {
 	t.Helper()
 	name = "org.apache.seata.protocol.protobuf." + name
@@ -153,7 +154,8 @@ func body(t *testing.T, name, message string) []byte {
 	return append(append(b, name...), more...)
 }
 
-// anyOf is an empty message of the name within a list, in hexadecimal.
+// anyOf returns an element of a merged message, in hexadecimal. The element is an Any that wraps an empty message with
+// the given name.
 func anyOf(name string) string {
 	url := "type.googleapis.com/org.apache.seata.protocol.protobuf." + name
 	inner := append([]byte{0x0a, byte(len(url))}, url...)
@@ -246,8 +248,8 @@ func TestWhatAppendRefuses(t *testing.T) {
 	})
 }
 
-// The hot path: a message costs itself and one string for all its texts; writing
-// one costs nothing.
+// The codec is on the hot path. Decoding may allocate only the message and one string for all its text fields. Encoding
+// must not allocate.
 func TestAllocations(t *testing.T) {
 	m := &protocol.BranchRegister{XID: "192.0.2.2:8091:42", ResourceID: "jdbc:mysql://h:3306/d", LockKey: "t:1"}
 	b, err := pb.Append(nil, m, codec.Apache)

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/pb"
 )
 
-// schema is what seata.proto says: for each message its fields by number, each a
-// type and a name, and for each enumeration the names of its values.
+// schema holds the declarations in seata.proto. For each message, it maps field numbers to the field's type and name.
+// For each enumeration, it maps numbers to names.
 type schema struct {
 	messages, enums map[string]map[int]string
 }
@@ -49,7 +49,7 @@ func readSchema(t *testing.T) schema {
 	return s
 }
 
-// walk reads a message by the schema and notes the fields that it found.
+// walk parses the message b according to the schema, and records each field that it finds in seen.
 func (s schema) walk(t *testing.T, name string, b []byte, seen map[string]bool) {
 	fields, ok := s.messages[name]
 	require.True(t, ok, "seata.proto has no message %s", name)
@@ -93,13 +93,13 @@ func (s schema) field(t *testing.T, field string, wire protowire.Type, b []byte,
 	}
 }
 
-// What is written is what seata.proto says, and all of it.
+// The encoder must write every field that seata.proto declares, and no other field.
 func TestTheProtoFileSaysWhatIsWritten(t *testing.T) {
 	s := readSchema(t)
 	all := filled()
 	ids := make([]int32, len(all))
 	failed := protocol.Result{Message: "no"}
-	// A successful answer and one that is a failure have all fields between them.
+	// A successful response and a failed response together cover all fields.
 	all = append(all,
 		&protocol.Merged{Messages: all, IDs: append(ids[:0:0], ids...)},
 		&protocol.MergedResult{Messages: all},
@@ -116,7 +116,7 @@ func TestTheProtoFileSaysWhatIsWritten(t *testing.T) {
 		n := binary.BigEndian.Uint32(body)
 		s.walk(t, strings.TrimPrefix(string(body[4:4+n]), "org.apache.seata.protocol.protobuf."), body[4+n:], seen)
 	}
-	// Java writes it, and nobody reads it.
+	// Java writes this field, but no peer reads it.
 	seen["AbstractIdentifyResponseProto.string extraData"] = true
 	for name, fields := range s.messages {
 		for _, field := range fields {
@@ -125,7 +125,7 @@ func TestTheProtoFileSaysWhatIsWritten(t *testing.T) {
 	}
 }
 
-// The numbers of enumerations are those of seata.proto.
+// The numbers of enumeration values must match seata.proto.
 func TestTheProtoFileSaysWhatTheNumbersMean(t *testing.T) {
 	s := readSchema(t)
 	plain := func(name string) string { return strings.ReplaceAll(name, "_", "") }

@@ -12,13 +12,12 @@ import (
 
 var whole = codectest.Codec{Decode: pb.Decode, Append: pb.Append}
 
-// few has a body of every class.
+// oneBodyPerClass returns one captured body for each message class.
 func few(tb testing.TB) []codectest.Captured {
 	return codectest.Few(loadCaptured(tb), 1, func(c codectest.Captured) string { return c.Class })
 }
 
-// Damaged bytes must not panic, hang, or be taken for something that cannot be
-// written back.
+// Decoding a damaged body must not panic, hang, or return a message that cannot be encoded again.
 func TestDamagedBodies(t *testing.T) {
 	for _, c := range few(t) {
 		codectest.EachDamage(c.Body, func(damaged []byte) { whole.Check(t, damaged) })

@@ -11,9 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// BenchmarkRoundTrip measures a branch registration and its answer over
-// loopback TCP, both ends in this process. cpu-us/op is the user and system
-// time of the whole process.
+// BenchmarkRoundTrip measures a branch registration and its response over loopback TCP, with both ends in this process.
+// The metric cpu-us/op is the user and system time of the whole process.
 func BenchmarkRoundTrip(b *testing.B) {
 	for _, callers := range []int{1, 64} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {

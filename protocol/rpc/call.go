@@ -76,7 +76,7 @@ func (c *Conn) Ask(m protocol.Message, head map[string]string, timeout time.Dura
 	}
 }
 
-// begin queues the request m, registers p as its pending call, and returns the request id.
+// startCall queues the request m, registers p as its pending call, and returns the request id.
 func (c *Conn) begin(p *call, m protocol.Message, head map[string]string) (int32, error) {
 	p.kind = m.TypeCode()
 	own := c.own.Load()
@@ -100,7 +100,7 @@ func (c *Conn) begin(p *call, m protocol.Message, head map[string]string) (int32
 func (c *Conn) nextID() int32 {
 	for {
 		c.lastID++
-		if c.lastID <= 0 {
+		if c.lastID <= 0 { // the counter has overflowed
 			c.lastID = c.o.IDsAfter + 1
 		}
 		if _, taken := c.pending[c.lastID]; !taken {
@@ -155,6 +155,7 @@ func (c *Conn) deliver(p *call, r Response, err error) {
 	p.answered <- struct{}{}
 }
 
+// recycle clears p, except for its channel, and returns it to the pool.
 func (c *Conn) recycle(p *call) {
 	*p = call{answered: p.answered}
 	c.calls.Put(p)

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// outcome is what an asynchronous call ended with.
+// outcome holds the response or the error of an asynchronous call.
 type outcome struct {
 	m   protocol.Message
 	err error
@@ -46,8 +46,7 @@ func TestHeadMapsTravelBothWays(t *testing.T) {
 	assert.Equal(t, r, <-asked)
 }
 
-// Answers given to the wrong caller, lost, or doubled turn this red, as does a
-// data race.
+// This test fails if a response is lost, delivered twice or delivered to the wrong caller, or if there is a data race.
 func TestConcurrentCallersGetTheirOwnAnswers(t *testing.T) {
 	client, _ := newPair(t, Options{}, Options{Handler: beginner})
 	ctx := testContext(t)
@@ -75,7 +74,7 @@ func TestBothSidesCallOverOneConnection(t *testing.T) {
 	}
 	client, server := newPair(t, Options{Handler: commit}, Options{Handler: beginner})
 	answers := make(chan outcome, 1)
-	// Both sides use request id 1 now; they must not be confused.
+	// Both sides now use the request id 1. The two requests must not be confused.
 	server.Go(&protocol.BranchCommit{}, time.Minute, func(m protocol.Message, err error) { answers <- outcome{m, err} })
 	r, err := client.Call(testContext(t), &protocol.GlobalBegin{Name: "x"}, nil)
 	require.NoError(t, err)
@@ -108,7 +107,7 @@ func TestAnswersOutOfOrder(t *testing.T) {
 	}
 }
 
-// A Java server with batching answers several requests in one frame.
+// A Java server with batching enabled responds to several requests in one frame.
 func TestABatchAnswersTheCallsThatItNames(t *testing.T) {
 	var asked []Request
 	client, _ := newPair(t, Options{}, Options{Handler: func(c *Conn, r Request) {
@@ -116,7 +115,7 @@ func TestABatchAnswersTheCallsThatItNames(t *testing.T) {
 		if len(asked) < 2 {
 			return
 		}
-		late := int32(99) // answers a request that nobody made
+		late := int32(99) // matches no request
 		_ = c.Reply(r, &protocol.BatchResult{
 			Messages: []protocol.Message{
 				&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: "second"},
@@ -234,8 +233,7 @@ func TestRequestIDsStartAtOneStayPositiveAndSkipThoseInUse(t *testing.T) {
 	assert.Equal(t, int32(1), c.nextID())
 }
 
-// Whatever is under way when a connection closes: no call is lost, none ends
-// twice, and none hangs.
+// Whenever the connection closes, every call in flight must complete exactly once. No call may be lost or hang.
 func TestEveryCallEndsOnceWhenTheConnectionClosesAnyTime(t *testing.T) {
 	for round := range 20 {
 		client, server := newPair(t, Options{}, Options{Handler: beginner})

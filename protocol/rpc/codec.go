@@ -25,8 +25,8 @@ const (
 	CodecGRPC byte = 40
 )
 
-// coding holds the functions of one codec. appendBody appends the encoded message to dst, and leaves dst unchanged on
-// an error. decode returns a message that does not alias body. The codec.Names value matters only to codecs whose
+// codecFuncs holds the functions of one codec. appendBody appends the encoded message to dst, and leaves dst unchanged
+// on an error. decode returns a message that does not alias body. The codec.Names value matters only to codecs whose
 // bodies contain Java class names.
 type coding struct {
 	appendBody func(dst []byte, m protocol.Message, names codec.Names) ([]byte, error)
@@ -112,6 +112,8 @@ func unsupportedCodecReason(id byte) string {
 	return " is refused because its bodies choose the Java classes to build and have no fixed layout"
 }
 
+// codecName returns Seata's name for a codec id, or "unknown". The plain numbers are the ids of Seata's codecs that
+// Qiao refuses.
 func codecName(id byte) string {
 	switch id {
 	case CodecSeata:
@@ -168,6 +170,7 @@ func (r *bodyReader) message(f *frame.Frame) (protocol.Message, codec.Names, err
 	return nil, names, e
 }
 
+// decode decompresses and decodes the body of f. Unlike decodeMessage, it does not wrap errors in a *BodyError.
 func (r *bodyReader) decode(f *frame.Frame) (protocol.Message, codec.Names, error) {
 	if f.Version == frame.V0 && f.Codec == CodecSeata {
 		m, err := decode0(f)

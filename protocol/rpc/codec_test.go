@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// encodings are all that a peer may choose.
+// encodings returns the encodings that a peer may choose: every codec, with and without compression, and with each Java
+// package that the codec supports.
 func encodings() []encoding {
 	var all []encoding
 	for _, name := range CodecNames() {
@@ -32,7 +33,7 @@ func encodings() []encoding {
 	return all
 }
 
-// frameIn is a frame in an encoding of a peer.
+// frameIn returns the frame for m that a peer with the encoding e would send.
 func frameIn(t *testing.T, e encoding, kind byte, id int32, m protocol.Message) []byte {
 	t.Helper()
 	body, err := pack(new(compress.Pool), frame.V1, e, m)
@@ -42,8 +43,8 @@ func frameIn(t *testing.T, e encoding, kind byte, id int32, m protocol.Message) 
 	return b
 }
 
-// An answer, and after SpeakAs a request and a one-way message too, are in the
-// encoding of the peer's request; a peer understands no other with certainty.
+// A response must use the encoding of the peer's request, because that is the only encoding that the peer certainly
+// understands. After SpeakAs, outgoing requests and one-way messages must use that encoding too.
 func TestThePeerIsSpokenToAsItSpeaks(t *testing.T) {
 	for _, e := range encodings() {
 		a, b := tcpPair(t)
@@ -69,8 +70,7 @@ func TestThePeerIsSpokenToAsItSpeaks(t *testing.T) {
 	}
 }
 
-// Both ends of this project understand each other in whatever one of them was
-// told to speak.
+// Two Qiao connections must understand each other, whichever encoding the caller is configured to use.
 func TestCallsInEveryEncoding(t *testing.T) {
 	for _, e := range encodings() {
 		client, _ := newPair(t, Options{Codec: e.codec, Compressor: e.compressor}, Options{Handler: beginner})
@@ -80,7 +80,7 @@ func TestCallsInEveryEncoding(t *testing.T) {
 	}
 }
 
-// A request that the codec cannot carry has not left.
+// A request that the codec cannot encode is not sent, so it is safe to retry.
 func TestARequestThatCannotBeEncodedIsAnError(t *testing.T) {
 	for _, o := range []Options{{Codec: CodecProtobuf}, {Codec: CodecProtobuf, Compressor: compress.Gzip}} {
 		client, _ := newPair(t, o, Options{})

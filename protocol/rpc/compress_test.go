@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// packedFrame is a frame whose body a peer compressed.
+// packedFrame returns a frame with a compressed body, as a peer would send it.
 func packedFrame(tb testing.TB, kind, compressor byte, id int32, m protocol.Message) []byte {
 	tb.Helper()
 	body, err := pack(new(compress.Pool), frame.V1, encoding{codec: CodecSeata, compressor: compressor}, m)
@@ -42,14 +42,14 @@ func readFrame(tb testing.TB, r io.Reader) (frame.Frame, protocol.Message) {
 	return f, m
 }
 
-// The choice is the peer's, for each request; what was not asked for in a
-// compressor is sent in none.
+// The peer chooses the compressor for each request, and the response uses the same compressor. Messages that are not
+// responses stay uncompressed.
 func TestAnswersAreCompressedAsTheRequestWas(t *testing.T) {
 	a, b := tcpPair(t)
 	defer b.Close()
 	c := start(t, a, Options{Handler: beginner})
 	for i, compressor := range []byte{compress.Gzip, compress.None, compress.Zstd, compress.Gzip} {
-		// The second and later bodies lie in the memory of the first.
+		// The second and later bodies reuse the decompression buffer of the first body.
 		name := strings.Repeat("name", 100*(4-i))
 		_, err := b.Write(packedFrame(t, frame.Request, compressor, int32(i), &protocol.GlobalBegin{Name: name}))
 		require.NoError(t, err)
@@ -79,7 +79,7 @@ func TestACompressedAnswerEndsTheCall(t *testing.T) {
 	assert.Equal(t, want, got.m)
 }
 
-// The limit of a connection holds for what its peer compressed as well.
+// The frame size limit of a connection also applies to a body after decompression.
 func TestABombClosesTheConnection(t *testing.T) {
 	for _, compressor := range []byte{compress.Gzip, compress.Zstd} {
 		a, b := tcpPair(t)

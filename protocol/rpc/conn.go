@@ -106,7 +106,8 @@ type Conn struct {
 	pending map[int32]*call
 	queue   queue
 
-	// unheard holds the result of Unheard, and readIdle the limit set by LimitReadIdle, both as time.Duration values.
+	// unheard holds the result of Unheard, and readIdleLimit the limit set by LimitReadIdle, both as time.Duration
+	// values.
 	unheard, readIdle atomic.Int64
 }
 

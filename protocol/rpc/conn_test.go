@@ -44,14 +44,14 @@ func tcpPair(tb testing.TB) (client, server net.Conn) {
 	return client, server
 }
 
-// newPair returns a client and a server Conn over TCP, which end with the test.
+// newPair returns a client Conn and a server Conn that are connected over TCP. Both are closed when the test ends.
 func newPair(tb testing.TB, client, server Options) (*Conn, *Conn) {
 	tb.Helper()
 	a, b := tcpPair(tb)
 	return start(tb, a, client), start(tb, b, server)
 }
 
-// newPipe is newPair in memory, for tests in a synctest bubble.
+// newPipe is like newPair, but connects the two in memory, for tests that run in a synctest bubble.
 func newPipe(tb testing.TB, client, server Options) (*Conn, *Conn) {
 	tb.Helper()
 	a, b := net.Pipe()
@@ -75,7 +75,7 @@ func testContext(tb testing.TB) context.Context {
 	return ctx
 }
 
-// beginner answers every GlobalBegin with its name as the XID.
+// replyToBegin is a handler that responds to every GlobalBegin, and uses the transaction's name as the XID.
 func beginner(c *Conn, r Request) {
 	if m, ok := r.Message.(*protocol.GlobalBegin); ok {
 		_ = c.Reply(r, &protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: m.Name}, nil)
@@ -109,17 +109,16 @@ func TestClosingFailsPendingAndLaterCalls(t *testing.T) {
 	require.ErrorIs(t, <-ended, ErrClosed)
 }
 
-// Only a request whose bytes were never handed to the socket may be repeated
-// elsewhere without a thought.
+// A request is safe to retry on another connection only if its bytes were never passed to the socket.
 func TestClosingTellsWhichCallsHaveNotLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nc, silent := net.Pipe() // nobody reads: the first write blocks
+		nc, silent := net.Pipe() // the peer never reads, so the first write blocks
 		defer silent.Close()
 		c := start(t, nc, Options{})
 		ended := make([]error, 2)
 		for i := range ended {
 			c.Go(&protocol.GlobalBegin{}, time.Minute, func(_ protocol.Message, err error) { ended[i] = err })
-			synctest.Wait() // the writer has taken what it can take
+			synctest.Wait() // let the writer take the request, unless the writer is blocked
 		}
 		c.Close(nil)
 		c.Wait()
@@ -193,14 +192,14 @@ func TestHeartbeatsKeepAnIdleConnectionOpen(t *testing.T) {
 		client, server := newPipe(t,
 			Options{WriteIdle: 5 * time.Second, ReadIdle: 15 * time.Second},
 			Options{ReadIdle: 15 * time.Second})
-		time.Sleep(time.Hour) // of the bubble's clock
+		time.Sleep(time.Hour) // on the fake clock of synctest
 		require.NoError(t, client.Err())
 		require.NoError(t, server.Err())
 	})
 }
 
-// Who writes all the time and hears nothing asks whether the peer is there: its answers
-// may take longer than ReadIdle.
+// A connection that keeps writing but receives nothing must still send heartbeats, because the peer's responses may
+// take longer than ReadIdle.
 func TestHeartbeatsGoOutWhileNothingIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newPipe(t, Options{WriteIdle: time.Second, ReadIdle: 5 * time.Second}, Options{})
@@ -212,7 +211,8 @@ func TestHeartbeatsGoOutWhileNothingIsRead(t *testing.T) {
 	})
 }
 
-// Who takes long to answer is there, as heartbeats tell. Who stands still is silent until it goes on.
+// A peer that is slow to respond is not silent, because it answers heartbeats. A stalled peer is silent until it
+// resumes.
 func TestSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := make(chan func(), 1)
@@ -235,7 +235,7 @@ func TestSilence(t *testing.T) {
 		answered := make(chan error, 1)
 		asked := time.Now()
 		c.Go(&protocol.GlobalBegin{}, 10*time.Hour, func(_ protocol.Message, err error) { answered <- err })
-		<-c.Silent() // nobody reads
+		<-c.Silent() // the peer is not reading yet
 		assert.InDelta(t, 2*time.Second, time.Since(asked), float64(tickEvery))
 		start(t, peer, Options{Handler: slow})
 		time.Sleep(time.Hour)
@@ -253,7 +253,7 @@ func TestAHeartbeatIsWhatJavaSends(t *testing.T) {
 		started := time.Now()
 		assert.Equal(t, "dada0100000010001003010000000001", readHex(t, peer, 16))
 		assert.InDelta(t, 5*time.Second, time.Since(started), float64(tickEvery))
-		writeHex(t, peer, "dada0100000010001004010000000001") // our pong changes nothing
+		writeHex(t, peer, "dada0100000010001004010000000001") // the peer's heartbeat response has no effect
 		writeHex(t, peer, "dada0100000010001003010000000007")
 		assert.Equal(t, "dada0100000010001004010000000007", readHex(t, peer, 16))
 		require.NoError(t, c.Err())
@@ -272,8 +272,8 @@ func TestAnIdlePeerIsDropped(t *testing.T) {
 	})
 }
 
-// A process that was suspended has not listened meanwhile. It would drop all its peers when it wakes up, before it has read their
-// heartbeats.
+// Time during which this process was suspended must not count as silence. Otherwise the process would disconnect all
+// its peers when it resumes, before it has read their heartbeats.
 func TestOurOwnPauseIsNotThePeersSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pause, limit = time.Minute, 15 * time.Second
@@ -281,14 +281,14 @@ func TestOurOwnPauseIsNotThePeersSilence(t *testing.T) {
 		defer peer.Close()
 		started := time.Now()
 		c := start(t, nc, Options{ReadIdle: limit})
-		c.Go(&protocol.GlobalBegin{}, time.Second, func(protocol.Message, error) { time.Sleep(pause) }) // on the ticker's goroutine
+		c.Go(&protocol.GlobalBegin{}, time.Second, func(protocol.Message, error) { time.Sleep(pause) }) // stalls the ticker's goroutine
 		<-c.Done()
 		assert.InDelta(t, pause+limit, time.Since(started), float64(2*tickEvery))
 		require.ErrorIs(t, c.Err(), ErrIdle)
 	})
 }
 
-// A large frame arrives in many reads, one byte a second here: that is no idle peer.
+// A large frame arrives in many reads, here at one byte per second. The peer must not count as idle meanwhile.
 func TestASlowFrameIsNotIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nc, peer := net.Pipe()

@@ -93,7 +93,7 @@ func cut0(b []byte) (int, error) {
 	return n, nil
 }
 
-// enough returns n if at least n bytes are available, and 0 otherwise. there is the number of available bytes.
+// lengthIfComplete returns frameLen if at least that many bytes are available, and 0 otherwise.
 func enough(n, there int) int {
 	if n > there {
 		return 0

@@ -123,7 +123,7 @@ func (c *Conn) dispatch(b []byte) error {
 		return err
 	}
 	switch f.MessageType {
-	case frame.Request, frame.OneWay, frame.Response:
+	case frame.Request, frame.OneWay, frame.Response: // handled below
 	case frame.HeartbeatRequest:
 		return c.pong(&f)
 	case frame.HeartbeatResponse:

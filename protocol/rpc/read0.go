@@ -49,7 +49,7 @@ func (c *Conn) readFrame0(r *bufio.Reader) error {
 	return unexpected(err)
 }
 
-// measure0 determines the length of the version 0 frame at the start of b. If b holds the whole frame, enough is true
+// measure0 determines the length of the version 0 frame at the start of b. If b holds the whole frame, complete is true
 // and n is the frame's length. Otherwise n is a lower bound for that length.
 func measure0(f *frame.Frame, b []byte) (n int, enough bool, err error) {
 	m, n, err := native.Next(protocol.TypeCode(f.TypeCode), b[frame.HeaderLen0:])

@@ -21,7 +21,7 @@ func (c *Conn) tick() {
 	read := idle{since: started}
 	written := idle{since: started}
 	pinged := started
-	// unheard is the time since anything was received. owing is the part of that time during which calls have been
+	// unheard is the time since anything was received. unanswered is the part of that time during which calls have been
 	// pending. Both are counted in ticks instead of by the clock. A process that gets no CPU time misses ticks, so it
 	// does not mistake its own stall for a silent peer.
 	var unheard, owing time.Duration
@@ -70,7 +70,7 @@ type silence struct {
 }
 
 // checkLiveness updates the state that Silent reports. heard is true if anything was received since the last tick.
-// owing is how long calls have been pending without anything being received.
+// unanswered is how long calls have been pending without anything being received.
 func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
 	switch s := c.silence.Load(); {
 	case s.now && heard:

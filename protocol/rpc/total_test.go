@@ -23,7 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// captured is a frame that Java Seata sent.
+// capturedFrame is a frame that Seata's Java implementation has sent.
 type captured struct {
 	Name       string
 	Seq        int    `json:"seq"`
@@ -35,7 +35,7 @@ type captured struct {
 	bytes []byte
 }
 
-// loadCaptured reads all captured frames of protocol/testdata.
+// loadCaptured reads all captured frames in protocol/testdata.
 func loadCaptured(tb testing.TB) []captured {
 	tb.Helper()
 	files, err := filepath.Glob("../testdata/*.jsonl")
@@ -58,7 +58,7 @@ func loadCaptured(tb testing.TB) []captured {
 	return all
 }
 
-// loadPacked makes frames of the bodies that Java's compressors packed.
+// loadPacked builds frames from bodies that Java's compressors have compressed.
 func loadPacked(tb testing.TB) []captured {
 	tb.Helper()
 	var all []captured
@@ -77,7 +77,7 @@ func loadPacked(tb testing.TB) []captured {
 		m, err := native.Decode(body)
 		seen[line.Compressor]++
 		if err != nil || len(body) > 1<<10 || seen[line.Compressor] > 6 {
-			continue // no message, or one of many
+			continue // skip bodies that are not messages or are large, and keep only a few for each compressor
 		}
 		packed, err := hex.DecodeString(line.Packed)
 		require.NoError(tb, err)
@@ -92,7 +92,7 @@ func loadPacked(tb testing.TB) []captured {
 	return all
 }
 
-// loadHessian makes frames of the bodies that Java's hessian codec wrote.
+// loadHessian builds frames from bodies that Java's hessian codec has written.
 func loadHessian(tb testing.TB) []captured {
 	tb.Helper()
 	var all []captured
@@ -122,14 +122,13 @@ func loadHessian(tb testing.TB) []captured {
 	return all
 }
 
-// loadAll returns a frame of every kind, codec and compressor, and more.
+// loadAll returns frames that together cover every message type, codec and compressor.
 func loadAll(tb testing.TB) []captured {
 	return append(append(loadCaptured(tb), loadPacked(tb)...), loadHessian(tb)...)
 }
 
-// A body that compressors shorten by other means than Java's cannot be compared
-// with Java's bytes; what is in it can. (Package native compares the fields
-// with those that Java read.)
+// Qiao's compressors may produce other bytes than Java's, so only the contents of a compressed body can be compared.
+// The tests of package native compare the decoded fields with the fields that Java decoded.
 func TestCapturedFramesAreReadAndWrittenBack(t *testing.T) {
 	bodies := bodyReader{compressors: new(compress.Pool), limit: frame.MaxLen}
 	seen := map[byte]int{}
@@ -157,7 +156,8 @@ func TestCapturedFramesAreReadAndWrittenBack(t *testing.T) {
 	require.Len(t, seen, 7, "frames of all compressors: %v", seen)
 }
 
-// few has a frame of every kind, codec and version, and one of every compressor: unpacked bodies are like others.
+// sampleFrames returns one frame for each combination of message type, codec and version. For compressed frames it
+// ignores the message type, because a decompressed body is decoded like any other body.
 func few(tb testing.TB) []captured {
 	return codectest.Few(append(loadAll(tb), loadVersions(tb)...), 1, func(c captured) [4]int {
 		if c.Compressor != compress.None {
@@ -167,8 +167,8 @@ func few(tb testing.TB) []captured {
 	})
 }
 
-// eachDamage calls f with all damage of codectest, and with every truncation whose length is made right, so that the
-// body's decoders see it.
+// eachDamage calls f with every damaged variant of b from codectest.EachDamage. It also calls f with every truncation
+// of b, after correcting the frame's length field so that the truncated body reaches its decoder.
 func eachDamage(b []byte, f func(damaged []byte)) {
 	codectest.EachDamage(b, f)
 	if b[2] == frame.V0 {
@@ -181,7 +181,7 @@ func eachDamage(b []byte, f func(damaged []byte)) {
 	}
 }
 
-// decodeFrame is the way of a received frame.
+// decodeFrame decodes b in the same steps as a connection that has received it.
 func (r *bodyReader) decodeFrame(b []byte) (protocol.Message, codec.Names, error) {
 	f, err := frame.Decode(b)
 	if err != nil {
@@ -190,7 +190,7 @@ func (r *bodyReader) decodeFrame(b []byte) (protocol.Message, codec.Names, error
 	return r.message(&f)
 }
 
-// typed reports whether err is one that a connection is closed with.
+// isKnownDecodeError reports whether err is one of the errors with which an invalid frame closes a connection.
 func typed(err error) bool {
 	for _, e := range []error{
 		frame.ErrMagic, frame.ErrVersion, frame.ErrLength, frame.ErrTooLarge, frame.ErrHead,
@@ -204,16 +204,15 @@ func typed(err error) bool {
 	return errors.As(err, &ne)
 }
 
-// allocated counts the bytes that were ever allocated. Small objects are
-// counted late, in batches; objects over 32 KiB at once.
+// allocated returns the total number of bytes that the process has allocated. The runtime counts small objects late, in
+// batches, but counts objects over 32 KiB immediately.
 func allocated(sample []metrics.Sample) uint64 {
 	metrics.Read(sample)
 	return sample[0].Value.Uint64()
 }
 
-// Whatever happened to a frame on its way, it is a message or a typed error:
-// no panic, no hang, no memory beyond the limit of a body and the working
-// memory of a compressor.
+// A damaged frame must decode to a message or to a known error. Decoding must not panic or hang. It may allocate no
+// more than the body's size limit plus the compressor's working memory.
 func TestDamagedFramesAreMessagesOrTypedErrors(t *testing.T) {
 	const limit = 64 << 10
 	bodies := bodyReader{compressors: new(compress.Pool), limit: limit}
@@ -221,7 +220,7 @@ func TestDamagedFramesAreMessagesOrTypedErrors(t *testing.T) {
 	var n, messages int
 	for _, c := range few(t) {
 		working := 1 << 20
-		if c.Compressor == compress.Bzip2 { // which reads in blocks of 100 kB, and if that fails of the announced size
+		if c.Compressor == compress.Bzip2 { // bzip2 first tries blocks of 100 kB, and then blocks of the announced size
 			working = 5 << 20
 		}
 		eachDamage(bytes.Clone(c.bytes), func(damaged []byte) {
@@ -244,8 +243,8 @@ func TestDamagedFramesAreMessagesOrTypedErrors(t *testing.T) {
 	t.Logf("%d damaged frames: %d messages, else errors", n, messages)
 }
 
-// All layers at once: a frame with any compressor is a typed error, or a
-// message that is written and read to itself.
+// This test covers all layers at once. A frame with any compressor must decode either to a known error, or to a message
+// that stays the same when it is encoded and decoded again.
 func FuzzMessageOfFrame(f *testing.F) {
 	for _, c := range few(f) {
 		f.Add(c.bytes)
@@ -259,7 +258,8 @@ func FuzzMessageOfFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// A codec may write the nearest value that it has: once, not twice.
+		// A codec may replace a value with the closest value that it supports. So the first round trip may change the
+		// message, but the second must not.
 		for turn := range 2 {
 			again, err := frame.Decode(b)
 			require.NoError(t, err)

@@ -21,7 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/native"
 )
 
-// loadFrames0 reads the frames of version 0 that Java's encoders wrote.
+// loadFrames0 reads the version 0 frames that Java's encoders have written.
 func loadFrames0(tb testing.TB) map[string][]byte {
 	tb.Helper()
 	data, err := os.ReadFile("../testdata/v0/frames.jsonl")
@@ -39,8 +39,7 @@ func loadFrames0(tb testing.TB) map[string][]byte {
 	return all
 }
 
-// frames2 are frames of version 2: of a request, and of results as only this
-// version has them.
+// frames2 returns version 2 frames: a request, and registration responses, whose layout is specific to that version.
 func frames2(tb testing.TB) [][]byte {
 	tb.Helper()
 	var all [][]byte
@@ -58,7 +57,7 @@ func frames2(tb testing.TB) [][]byte {
 	return all
 }
 
-// loadVersions are frames of the versions 0 and 2.
+// loadVersions returns frames of versions 0 and 2.
 func loadVersions(tb testing.TB) []captured {
 	tb.Helper()
 	var all []captured
@@ -71,7 +70,7 @@ func loadVersions(tb testing.TB) []captured {
 	return all
 }
 
-// expectHex reads as many bytes as want has, and compares.
+// expectHex reads from nc, and checks that the bytes equal the hexadecimal string want.
 func expectHex(tb testing.TB, nc net.Conn, want string) {
 	tb.Helper()
 	want = strings.ReplaceAll(want, " ", "")
@@ -82,8 +81,8 @@ func expectHex(tb testing.TB, nc net.Conn, want string) {
 	require.Equal(tb, want, hex.EncodeToString(b))
 }
 
-// A peer that begins with version 0 gets everything in it: answers, under its
-// 64-bit ids, pongs, and requests of this side.
+// If a peer begins with version 0, all frames to that peer must use version 0: responses, which repeat the 64-bit ids,
+// heartbeat responses, and requests.
 func TestVersion0IsAnsweredInKind(t *testing.T) {
 	a, b := tcpPair(t)
 	defer b.Close()
@@ -104,7 +103,7 @@ func TestVersion0IsAnsweredInKind(t *testing.T) {
 		XID: "192.0.2.2:8091:42", BranchID: 43, ResourceID: "jdbc:mysql://192.0.2.2:3306/a", ApplicationData: "{}",
 	}}, time.Minute, func(m protocol.Message, err error) { got <- m })
 	order := bytes.Clone(frames["BranchCommit 2.5.0"])
-	order[13] = 1 // the id
+	order[13] = 1 // the last byte of the request id
 	expectHex(t, b, hex.EncodeToString(order))
 	done := bytes.Clone(frames["BranchCommitResult 0.6.1"])
 	done[13] = 1
@@ -116,8 +115,8 @@ func TestVersion0IsAnsweredInKind(t *testing.T) {
 	expectHex(t, b, "dada 00d0 006f 0000000000000002 00 0000 0007")
 }
 
-// A message of version 0 does not tell its length: wherever the stream is cut,
-// it is found whole, and so is what follows.
+// A version 0 message has no length field. Wherever the stream is split, the reader must find the whole message and the
+// messages after it.
 func TestVersion0ByteByByte(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nc, peer := net.Pipe()
@@ -141,8 +140,8 @@ func TestVersion0ByteByByte(t *testing.T) {
 	})
 }
 
-// Longer than the read buffer, with frames before and after; and longer than
-// allowed, without a length that would tell at once.
+// A message that is longer than the read buffer must arrive, as must the frames before and after it. A message above
+// the size limit must be refused, although no length field announces its size.
 func TestVersion0Large(t *testing.T) {
 	a, b := tcpPair(t)
 	defer b.Close()
@@ -169,12 +168,12 @@ func TestVersion0Large(t *testing.T) {
 	require.NoError(t, err)
 	b0, err := frame.Append(nil, &frame.Frame{TypeCode: 11, Codec: 1, Body: body})
 	require.NoError(t, err)
-	_, _ = b.Write(b0) // it is cut off
+	_, _ = b.Write(b0) // the receiver may close the connection during this write
 	<-conn.Done()
 	require.ErrorIs(t, conn.Err(), frame.ErrTooLarge)
 }
 
-// Registrations of version 2 are answered with a result code and a message.
+// In version 2, the response to a registration includes a result code and a message.
 func TestVersion2IsAnsweredInKind(t *testing.T) {
 	a, b := tcpPair(t)
 	defer b.Close()
@@ -186,7 +185,7 @@ func TestVersion2IsAnsweredInKind(t *testing.T) {
 	expectHex(t, b, "dada 02 0000001b 0010 01 01 00 00000001"+"0066 00 0002 6e6f 00 0001 76")
 }
 
-// Both ends of ours speak version 2 when the client is told to.
+// Two Qiao connections use version 2 if the client is configured for it.
 func TestVersion2BetweenOurs(t *testing.T) {
 	want := &protocol.RegisterRMResult{Result: protocol.Result{Message: "too many resources"}, Version: "v"}
 	client, _ := newPair(t, Options{Version: frame.V2}, Options{Handler: func(c *Conn, r Request) { _ = c.Reply(r, want, nil) }})

@@ -91,7 +91,7 @@ func (c *Conn) enqueue(f *frame.Frame, m protocol.Message, names codec.Names) er
 		return fmt.Errorf("%w: %d, at most %d are allowed", ErrOverloaded, waiting, c.o.QueueBytes)
 	}
 	c.queue.buf = buf
-	if start == 0 {
+	if start == 0 { // otherwise, the sender of an earlier frame has already woken the writer
 		select {
 		case c.wake <- struct{}{}:
 		default:
@@ -110,8 +110,8 @@ func appendBody(dst []byte, f *frame.Frame, m protocol.Message, names codec.Name
 
 // frameOf prepares a frame for m in the encoding e.
 //
-// Without a compressor, it returns m as rest, for enqueue to encode directly into the queue. With a compressor, it
-// builds the body itself and returns a nil rest. Compression is slow, and doing it here, outside of c.mu, lets other
+// Without a compressor, it returns m as unencoded, for enqueue to encode directly into the queue. With a compressor, it
+// builds the body itself, and unencoded is nil. Compression is slow, and doing it here, outside of c.mu, lets other
 // goroutines send meanwhile.
 func (c *Conn) frameOf(kind byte, e encoding, m protocol.Message) (f frame.Frame, rest protocol.Message, err error) {
 	f = frame.Frame{MessageType: kind, Codec: e.codec, Compressor: e.compressor}

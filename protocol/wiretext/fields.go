@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// names maps Go field names in package protocol to the names that are displayed, which follow Seata's. Fields that are
-// not listed use their Go name in lower camel case, except for the fields in namesByType.
+// displayNames maps Go field names in package protocol to the names that are displayed, which follow Seata's. Fields
+// that are not listed use their Go name in lower camel case, except for the fields in namesByType.
 var names = map[string]string{
 	"XID":           "xid",
 	"IDs":           "msgIds",
@@ -52,6 +52,8 @@ func fields(m protocol.Message) iter.Seq2[string, reflect.Value] {
 	}
 }
 
+// yieldFields calls yield for each field of the struct v, including the fields of embedded structs. It returns false if
+// yield has stopped the iteration.
 func walk(v reflect.Value, yield func(string, reflect.Value) bool) bool {
 	for i := range v.NumField() {
 		field := v.Type().Field(i)
@@ -78,7 +80,7 @@ func nameOfValue(v reflect.Value) string {
 		return ""
 	}
 	name := s.String()
-	if _, err := strconv.Atoi(name); err == nil {
+	if _, err := strconv.Atoi(name); err == nil { // String returns the number of a value that has no name
 		return ""
 	}
 	return name
@@ -89,6 +91,7 @@ func setByName(v reflect.Value, name string) error {
 	if _, ok := v.Interface().(fmt.Stringer); !ok {
 		return fmt.Errorf("%q is no number", name)
 	}
+	// An enumeration has no list of its values, so try each small number in turn.
 	valid := make([]string, 0, 32)
 	probe := reflect.New(v.Type()).Elem()
 	for n := range math.MaxInt8 {

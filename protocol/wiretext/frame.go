@@ -73,7 +73,7 @@ func frameOf(h rpc.Header, m protocol.Message) *Frame {
 		Version: h.Version, MessageType: h.MessageType, Codec: h.Codec, Compressor: h.Compressor,
 		RequestID: h.ID, HeadMap: make(map[string]string, len(h.Head)), Type: m.TypeCode().String(), Body: Body{m},
 	}
-	for _, key := range sortedKeys(h.Head) { // sorted for a stable result, because valid may make keys equal
+	for _, key := range sortedKeys(h.Head) { // sorted for a stable result, because toValidUTF8 may make keys equal
 		f.HeadMap[valid(key)] = valid(h.Head[key])
 	}
 	return f

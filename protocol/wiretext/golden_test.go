@@ -20,7 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/wiretext"
 )
 
-// captured is a frame that Java Seata sent, and what Java's decoder read in it.
+// capturedFrame is a frame that Seata's Java implementation has sent, together with the values that Java's decoder read
+// from it.
 type captured struct {
 	Name        string
 	Seq         int            `json:"seq"`
@@ -62,13 +63,13 @@ func loadCaptured(tb testing.TB) []captured {
 	return all
 }
 
-// Java's names of fields where the wire's documentation has others.
+// javaNames replaces Java's field names with the names that this package displays, where the two differ.
 var javaNames = strings.NewReplacer(
 	`"transactionServiceGroup":`, `"txServiceGroup":`, `"transactionName":`, `"name":`, `"timeout":`, `"timeoutMs":`,
 	`"msgs":`, `"messages":`, `"resultMessages":`, `"messages":`)
 
-// A field that is lost, misnamed or wrong, on the way out or back, turns this
-// red: the object has what Java read, and gives the bytes that Java wrote.
+// The JSON object must have the values that Java read, and must encode to the bytes that Java wrote. This test fails if
+// a field is lost, misnamed or wrong in either direction.
 func TestCapturedFramesAreWhatJavaReadAndComeBack(t *testing.T) {
 	var translator wiretext.Translator
 	for _, c := range loadCaptured(t) {
@@ -96,8 +97,8 @@ func TestCapturedFramesAreWhatJavaReadAndComeBack(t *testing.T) {
 	}
 }
 
-// The same for all frames of all versions that the project has, also those that
-// Java's classes were not written down for.
+// Every frame in the test data, of any version, must convert to JSON and back to the same bytes. This includes frames
+// for which Java's decoded values were not recorded.
 func TestAllFramesComeBack(t *testing.T) {
 	var translator wiretext.Translator
 	var inspector rpc.Inspector
@@ -134,9 +135,8 @@ func parse(t *testing.T, text []byte) (o map[string]any) {
 	return o
 }
 
-// compare checks an object against Java's, in which null is empty, a value of an
-// enumeration is followed by its number, and a class has fields that are not on
-// the wire.
+// compare checks a decoded object against Java's object. In Java's object, null stands for an empty value, and an
+// enumeration value is followed by its number. Java's classes also have fields that are not sent.
 func compare(t *testing.T, name string, java, got map[string]any) {
 	for field, value := range java {
 		_, ok := got[field]
@@ -168,7 +168,7 @@ func compare(t *testing.T, name string, java, got map[string]any) {
 			}
 			text, _, _ = strings.Cut(text, "(")
 			if field == "resultCode" && text == "" || fmt.Sprint(want) == fmt.Sprint(value) {
-				continue // a registration's answer has none on the wire
+				continue // the values match, or this is a registration response, which sends no result code
 			}
 			plain := func(s any) string { return strings.ToLower(strings.ReplaceAll(fmt.Sprint(s), "_", "")) }
 			assert.Equal(t, plain(text), plain(value), "%s: %s", name, field)

@@ -100,7 +100,7 @@ func writeFields(line *strings.Builder, m protocol.Message) {
 		}
 		_, exception := v.Interface().(protocol.ExceptionCode)
 		switch {
-		case exception && succeeded && v.IsZero():
+		case exception && succeeded && v.IsZero(): // omitted
 		case v.Kind() == reflect.Slice:
 			if isList(v) {
 				fmt.Fprintf(line, " %s=%d", name, v.Len())
@@ -121,8 +121,8 @@ func writeFields(line *strings.Builder, m protocol.Message) {
 	}
 }
 
-// word formats s as a single word of a line. It truncates a long string, and quotes a string that is empty or contains
-// spaces or special characters.
+// formatWord formats s as a single word of a line. It truncates a long string, and quotes a string that is empty or
+// contains spaces or special characters.
 func word(s string) string {
 	rest := ""
 	if len(s) > longText {

@@ -34,6 +34,8 @@ type object struct {
 // members holds the unparsed members of a JSON object, by name.
 type members map[string]json.RawMessage
 
+// parseObject parses the JSON description of a frame. Omitted members get their defaults, and unknown members are an
+// error.
 func parseObject(text []byte) (*object, error) {
 	var given members
 	if err := parse(text, &given); err != nil {
@@ -45,6 +47,7 @@ func parseObject(text []byte) (*object, error) {
 	if reason, ok := given["error"]; ok {
 		return nil, fmt.Errorf("this is no frame but an error: %s", reason)
 	}
+
 	o := &object{header: rpc.Header{Version: usualVersion, Codec: usualCodec}}
 	kind, err := parseType(given)
 	if err != nil {
@@ -124,7 +127,7 @@ func usualMessageType(kind protocol.TypeCode) byte {
 	case protocol.TypeBatchResult:
 		return frame.Response
 	}
-	if kind%2 == 0 {
+	if kind%2 == 0 { // among the other types, responses have even codes and requests have odd codes
 		return frame.Response
 	}
 	return frame.Request

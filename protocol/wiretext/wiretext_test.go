@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/wiretext"
 )
 
-// What is decodable comes back byte for byte, however odd its bytes.
+// Every frame that can be decoded must convert to JSON and back to the same bytes, however unusual those bytes are.
 func FuzzFramesComeBack(f *testing.F) {
 	seen := map[[2]int]bool{}
 	for _, c := range loadCaptured(f) {
@@ -55,7 +55,7 @@ func FuzzFramesComeBack(f *testing.F) {
 	})
 }
 
-// What an object describes can be read again.
+// Every frame that Encode builds from a JSON object must be decodable.
 func FuzzObjectsComeBack(f *testing.F) {
 	f.Add([]byte(`{"type":"GlobalBegin","body":{"timeoutMs":1000,"name":"x"}}`))
 	f.Add([]byte(`{"type":2,"compressor":1,"head_map":{"b":"","a":"1"},"body":{"resultCode":"success"}}`))
@@ -85,7 +85,7 @@ func encode(t *testing.T, object string) string {
 	return hex.EncodeToString(b)
 }
 
-// A handwritten object needs only what matters.
+// A handwritten object may omit members, which then get their defaults.
 func TestWhatIsLeftOutIsUsual(t *testing.T) {
 	const begin = "dada010000001d0010000100000000010001000027100005747269616c"
 	for object, want := range map[string]string{
@@ -100,7 +100,7 @@ func TestWhatIsLeftOutIsUsual(t *testing.T) {
 	}
 }
 
-// Raw bytes are used for as long as they say what the other members say.
+// Encode uses the member "raw" only as long as it matches the other members.
 func TestAnEditBeatsTheRawBytes(t *testing.T) {
 	for _, c := range loadCaptured(t) {
 		if c.Compressor == 0 || !strings.Contains(string(mustDecode(t, c.bytes)), `"raw"`) {
@@ -166,7 +166,7 @@ func TestObjectsThatMakeNoFrame(t *testing.T) {
 	}
 }
 
-// The offset is that of the byte that is wrong.
+// An error's offset must point to the invalid byte.
 func TestErrorsSayWhere(t *testing.T) {
 	const begin = "dada010000001d0010000100000000010001000027100005747269616c"
 	for name, test := range map[string]struct {

@@ -43,7 +43,7 @@ func writeValue(out *bytes.Buffer, v reflect.Value) error {
 	case v.Kind() == reflect.String:
 		value = valid(v.String())
 	case v.Kind() == reflect.Slice && v.IsNil():
-		value = []int32{}
+		value = []int32{} // write missing request ids as [] instead of null
 	}
 	return writeJSON(out, value)
 }

@@ -74,11 +74,12 @@ func Parse(x string) (address string, id int64, err error) {
 // ID returns the transaction id after the last colon of an XID, or 0 if there is none. Unlike [Parse], it does not
 // validate the rest.
 func ID(x string) (id int64) {
+	// Read the digits from right to left, up to the last colon.
 	n := uint64(0)
 	unit := uint64(1)
 	i := len(x) - 1
 	for ; i >= 0 && x[i] != ':'; i-- {
-		digit := x[i] - '0'
+		digit := x[i] - '0'                                     // for any byte that is not a digit, the unsigned result is above 9
 		if digit > 9 || len(x)-i > len("9223372036854775807") { // an int64 has at most 19 digits
 			return 0
 		}

@@ -23,7 +23,7 @@ func TestParse(t *testing.T) {
 	require.Zero(t, ID("12"))
 }
 
-// What is no XID of a transaction is refused, and never taken for another one.
+// Parse must refuse a malformed XID, and must never return the id of some other transaction for it.
 func TestParseRefuses(t *testing.T) {
 	for _, x := range []string{
 		"", ":", "::", "a", "a:1", "a:b:", "a:b:0", "a:b:-1", "a:b:+1", "a:b: 1", "a:b:1 ", "a:b:1_0", "a:b:0x1", "a:b:1:",
@@ -51,7 +51,8 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// A program may keep the XID under Seata's name, for its logger, without leaving the transaction.
+// A program may store its own context value under the key TX_XID, for example for its logger. That value must not hide
+// the transaction.
 func TestAValueUnderTheNameOfTheHeader(t *testing.T) {
 	const x = "10.0.0.7:8091:42"
 	ctx := context.WithValue(NewContext(t.Context(), x), Key, "for the log") //lint:ignore SA1029 as programs do

@@ -31,8 +31,8 @@ type order struct {
 	Tags    []string `json:"tags"`
 }
 
-// Java puts a parameter of the try as JSON, and what the try adds later as text
-// with JSON inside; numbers and truth values stay what they are.
+// Java stores a parameter of the try as JSON. A value that the try adds later is stored as a string that contains JSON,
+// except for numbers and booleans, which keep their type.
 func TestDataAsJavaWritesIt(t *testing.T) {
 	want := order{"hat", 3, &address{"Hangzhou"}, []string{"a", "b"}}
 	for _, data := range []string{
@@ -52,8 +52,8 @@ func TestDataAsJavaWritesIt(t *testing.T) {
 	assert.Equal(t, "7", got.Item, "a text that could be JSON stays a text where one is wanted")
 }
 
-// What is Seata's own reaches no field of an argument, in whatever case its name
-// is written.
+// Seata's metadata must never be decoded into a field of the argument, even if the field's name differs from a metadata
+// key only in letter case.
 func TestNamesLikeSeatasOwn(t *testing.T) {
 	type named struct {
 		ActionName string `json:",omitempty"`
@@ -102,7 +102,7 @@ func FuzzDataFromOthers(f *testing.F) {
 	})
 }
 
-// reporter is a Coordinator that keeps what it was told.
+// reporter is a fake Coordinator that records the branch reports that it receives.
 type reporter struct {
 	rm.Coordinator
 	reports []rm.Report
@@ -115,8 +115,8 @@ func (r *reporter) ReportBranch(_ context.Context, report rm.Report) error {
 	return r.err
 }
 
-// TestFieldsOfAJavaTry: what a Java try has added with addContext is text with JSON
-// inside unless it is simple. Each field takes it as its type wants.
+// Unless a value is simple, a Java try that adds it with addContext stores it as a string that contains JSON. Decode
+// must convert each value to the type of its field.
 func TestFieldsOfAJavaTry(t *testing.T) {
 	type item struct {
 		SKU   string
@@ -170,7 +170,8 @@ func TestShare(t *testing.T) {
 	assert.ErrorContains(t, action.Share(ctx, map[string]any{"actionName": 1}), "actionName")
 }
 
-// The coordinator forgets the branches of a saga when that ends, without orders.
+// When a saga ends, the coordinator forgets its branches without sending phase-two requests. A saga step therefore must
+// not register a branch.
 func TestAStepOfASagaHasNoBranch(t *testing.T) {
 	step := xid.WithBranchType(xid.NewContext(t.Context(), "tc:8091:1"), xid.TypeSaga)
 	for _, kind := range []protocol.BranchType{protocol.TypeTCC, protocol.TypeSagaAnnotation} {
@@ -184,15 +185,15 @@ func TestAStepOfASagaHasNoBranch(t *testing.T) {
 var errAway = errors.New("the database is away")
 
 func TestRepetition(t *testing.T) {
-	started, err := json.Marshal(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli()) // when synctest's clock begins
+	started, err := json.Marshal(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli()) // the start time of synctest's fake clock
 	require.NoError(t, err)
 	b := rm.Branch{ApplicationData: `{"actionContext":{"action-start-time":` + string(started) + `}}`}
 	for _, c := range []struct {
 		name   string
 		policy action.Policy
-		age    time.Duration // of the try
-		fails  int           // how many calls fail
-		err    error         // what they fail with
+		age    time.Duration // the time since the try
+		fails  int           // the number of calls that fail
+		err    error         // the error of the failing calls
 		calls  int
 		took   time.Duration
 		status protocol.BranchStatus

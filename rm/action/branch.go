@@ -37,6 +37,8 @@ func BranchFrom(ctx context.Context) (b rm.Branch, ok bool) {
 var errInSaga = errors.New("a step of a saga cannot have a branch, as nothing would confirm or undo it: " +
 	"make the call in a transaction of its own (tm.RequiresNew), and undo it in the step's compensation")
 
+// compensatedKey is the context key that WithCompensation sets. Its value is the saga step's own context, so that a
+// later call can check whether that step has ended.
 type compensatedKey struct{}
 
 // WithCompensation returns a context that declares that the current saga step has a compensation, which undoes all the

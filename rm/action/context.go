@@ -33,7 +33,7 @@ const (
 	keyArgument = "qiao::argument"
 )
 
-// reserved are the names that an argument's fields must not have.
+// reservedNames lists the names that an argument's fields must not have.
 var reserved = []string{keyStartTime, keyHost, keyAction, keyFenced, keyTry, keyConfirm, keyCancel, keyArgument}
 
 // Environment is the metadata that an action context holds beside the argument.
@@ -74,7 +74,7 @@ func Encode(env Environment, arg any) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("argument of type %T: %w", arg, err)
 	}
-	if raw[0] != '{' {
+	if raw[0] != '{' { // the argument is not a JSON object, so wrap it in an object
 		raw = slices.Concat([]byte(`{"`+keyArgument+`":`), raw, []byte{'}'})
 	} else if name, taken := takenName(raw); taken {
 		return "", fmt.Errorf("argument of type %T: its field %q has a name that Seata uses itself; rename it", arg, name)
@@ -86,14 +86,14 @@ func Encode(env Environment, arg any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// own and raw are both JSON objects. Merge their entries into one object.
+	// metadata and argJSON are both JSON objects. Merge their entries into one object.
 	data := make([]byte, 0, len(own)+len(raw)+32)
 	data = append(data, `{"`+keyActionContext+`":`...)
-	data = append(data, own[:len(own)-1]...)
+	data = append(data, own[:len(own)-1]...) // without its closing brace
 	if len(raw) > len("{}") {
 		data = append(data, ',')
 	}
-	data = append(data, raw[1:]...)
+	data = append(data, raw[1:]...) // without its opening brace
 	return string(append(data, '}')), nil
 }
 

@@ -100,6 +100,7 @@ func (p Policy) applyGiveUp(err error, started time.Time) error {
 	return err
 }
 
+// unretryable wraps an error that Unretryable has marked as permanent.
 type unretryable struct{ error }
 
 func (u unretryable) Unwrap() error { return u.error }

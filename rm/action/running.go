@@ -20,7 +20,9 @@ var ErrRolledBack = errors.New("the global transaction was rolled back meanwhile
 // them. Otherwise a phase one that hangs would keep its database transaction open, and the rollback would have to wait
 // for that transaction. The zero value is ready for use.
 type Running struct {
-	mu   sync.Mutex
+	mu sync.Mutex
+	// cancels holds the cancel functions of each branch's running calls. They are stored as pointers because Go cannot
+	// compare functions.
 	ends map[branchID][]*context.CancelCauseFunc
 }
 
@@ -75,7 +77,7 @@ func Track(ctx context.Context, name string, phaseOne func() error) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", rm.ErrNotActive, err)
 	}
-	defer op.Done(errPanicked)
+	defer op.Done(errPanicked) // has an effect only if phaseOne does not return, because only the first Done counts
 	err = phaseOne()
 	op.Done(err)
 	return err

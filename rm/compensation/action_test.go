@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/compensation"
 )
 
-// registry is a Coordinator that keeps what it was told.
+// registry is a fake Coordinator that records the registered resource and branches.
 type registry struct {
 	rm.Coordinator
 	resource rm.Resource

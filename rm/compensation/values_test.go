@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/compensation"
 )
 
-// TestValuesArrive: a compensation gets what the call got, with the same types and digits.
+// TestValuesArrive checks that a compensation receives the same argument as the call, with the same types and digits.
 func TestValuesArrive(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := exacttest.Orders().Draw(t, "order")

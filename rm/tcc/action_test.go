@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// registry is a Coordinator that keeps what it was told. The embedded
-// interface is nil: TCC uses no other method.
+// registry is a fake Coordinator that records the registered resource and branches. The embedded interface is nil,
+// because TCC uses no other method.
 type registry struct {
 	rm.Coordinator
 	resource rm.Resource
@@ -35,7 +35,7 @@ func (r *registry) RegisterBranch(_ context.Context, reg rm.Registration) (int64
 	return int64(len(r.branches)), r.err
 }
 
-// branch is the order that the coordinator gives for the i-th registration.
+// branch returns the branch that the coordinator's phase-two request would carry for the i-th registration.
 func (r *registry) branch(i int) rm.Branch {
 	reg := r.branches[i]
 	return rm.Branch{XID: reg.XID, ID: int64(i + 1), Type: reg.Type, ResourceID: reg.ResourceID, ApplicationData: reg.ApplicationData}
@@ -56,7 +56,7 @@ func TestTheArgumentReachesConfirmAndCancel(t *testing.T) {
 		return func(ctx context.Context, arg reservation) error {
 			called = append(called, name)
 			assert.Equal(t, want, arg)
-			if name == "try" { // what it writes and calls is undone by the cancel, not by AT
+			if name == "try" { // the cancel, not AT, undoes the try's writes and calls
 				assert.Equal(t, xid.TypeTCC, xid.BranchType(ctx))
 			}
 			b, ok := tcc.BranchFrom(ctx)
@@ -254,7 +254,7 @@ func TestATryInABranchOfTheCallers(t *testing.T) {
 	assert.Empty(t, reg.branches, "the caller has registered it")
 }
 
-// A try that hangs is ended by the order to cancel its branch, and no other try is.
+// The request to cancel a branch cancels the context of that branch's hanging try, and leaves other tries running.
 func TestACancelEndsTheContextOfARunningTry(t *testing.T) {
 	reg := &registry{}
 	entered := make(chan struct{}, 2)

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// BenchmarkBranch is what this package costs a branch: a try and its confirm,
-// without a coordinator and without business.
+// BenchmarkBranch measures this package's overhead for one branch: a try and its confirm, without a coordinator and
+// without business logic.
 func BenchmarkBranch(b *testing.B) {
 	reg := &registry{}
 	nop := func(context.Context, reservation) error { return nil }

@@ -29,7 +29,7 @@ func openClient(t *testing.T, cfg client.Config) *client.Client {
 	return c
 }
 
-// confirmWith commits a branch with arg, whose confirm is fn.
+// confirmWith commits a transaction with one branch, whose argument is arg and whose Confirm function is fn.
 func confirmWith[T any](t *testing.T, c *client.Client, arg T, fn func(context.Context, T) error) {
 	none := func(context.Context, T) error { return nil }
 	h, err := tcc.Register(t.Context(), c.RM(), tcc.Action[T]{Name: "pay", Try: none, Confirm: fn, Cancel: none})

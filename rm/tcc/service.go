@@ -149,7 +149,7 @@ func fieldsOf(params any) (fields, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parameter of type %T: %w", params, err)
 	}
-	if raw[0] != '{' {
+	if raw[0] != '{' { // not a JSON object, so it has no entries
 		return nil, nil
 	}
 	if err := json.Unmarshal(raw, &f); err != nil {

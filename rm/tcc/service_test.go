@@ -13,14 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// moved is a parameter as seata-go's users tag it.
+// moved is a prepare parameter with the struct tags that users of seata-go write.
 type moved struct {
 	Account int64  `tccParam:"account"`
-	Note    string // stays in the try
+	Note    string // untagged, so phase two does not receive it
 	Skipped string `tccParam:"-"`
 }
 
-// debit is a participant as seata-go's users write it.
+// debit is a participant that implements seata-go's interface.
 type debit struct {
 	answer  bool
 	err     error
@@ -87,7 +87,7 @@ func TestAServiceOfSeataGo(t *testing.T) {
 
 type phase2 = func(context.Context, *tcc.BusinessActionContext) (bool, error)
 
-// tagged is a participant as a struct of functions.
+// tagged is a participant that is written as a struct of tagged functions.
 type tagged struct {
 	Reserve  func(context.Context, moved) (bool, error) `seataTwoPhaseAction:"prepare" seataTwoPhaseServiceName:"reserve"`
 	Take     phase2                                     `seataTwoPhaseAction:"commit"`

@@ -7,8 +7,8 @@ import (
 	"reflect"
 )
 
-// tagged adapts a struct of tagged function fields to the Service interface. See RegisterService for an example of such
-// a struct.
+// taggedService adapts a struct of tagged function fields to the Service interface. See RegisterService for an example
+// of such a struct.
 type tagged struct {
 	name                      string
 	paramType                 reflect.Type
@@ -101,6 +101,7 @@ func (s *tagged) Rollback(ctx context.Context, bac *BusinessActionContext) (bool
 	return call(s.rollback, ctx, reflect.ValueOf(bac))
 }
 
+// callTagged calls a tagged function whose signature checkFunction has accepted, and returns its two results.
 func call(fn reflect.Value, ctx context.Context, arg reflect.Value) (bool, error) {
 	out := fn.Call([]reflect.Value{reflect.ValueOf(ctx), arg})
 	err, _ := out[1].Interface().(error)

@@ -18,9 +18,9 @@ const maxRetention = time.Hour
 
 var errTryPanicked = errors.New("it panicked")
 
-// tries tracks the tries of one action in this process, so that a confirm can wait for tries that are still running and
-// can find out whether they failed. The commit itself cannot always wait for them, because the transaction may have
-// begun in another process, which does not know about them.
+// tryTracker tracks the tries of one action in this process, so that a confirm can wait for tries that are still
+// running and can find out whether they failed. The commit itself cannot always wait for them, because the transaction
+// may have begun in another process, which does not know about them.
 type tries struct {
 	mu sync.Mutex
 	// running holds the tries in progress. It is keyed by XID and not by branch, because a confirm request can arrive
@@ -37,18 +37,19 @@ type branchKey struct {
 	id  int64
 }
 
-// attempt is one call of a try. Other goroutines may read branch, only and err after done is closed.
+// attempt is one call of a try. Other goroutines may read branch, isOnlyTry and err after done is closed.
 type attempt struct {
 	branch branchKey
-	// only is true if this is certainly the branch's only try. It is false for TryIn, because the remote caller may
-	// have repeated a failed try successfully.
+	// isOnlyTry is true if this is certainly the branch's only try. It is false for TryIn, because the remote caller
+	// may have repeated a failed try successfully.
 	only bool
 	err  error
 	done chan struct{}
-	// overtaken means that a confirm request for the transaction arrived while the try was running. tries.mu guards
-	// overtaken and expiry.
+	// confirmArrived means that a confirm request for the transaction arrived while the try was running. tryTracker.mu
+	// guards confirmArrived and expiry.
 	overtaken bool
-	expiry    *time.Timer
+	// expiry removes a failed try from tryTracker.failed after maxRetention.
+	expiry *time.Timer
 }
 
 func newTries() *tries {
@@ -59,9 +60,9 @@ func newTries() *tries {
 	}
 }
 
-// run runs a try in the global transaction x. It calls enlist, which returns a context with the branch, and passes that
-// context to try. After a successful try, the context stays open until phase two, because objects that the try has
-// opened with it, such as sql.Rows, may still be in use.
+// run runs a try in the global transaction globalXID. It calls enlist, which returns a context with the branch, and
+// passes that context to try. After a successful try, the context stays open until phase two, because objects that the
+// try has opened with it, such as sql.Rows, may still be in use.
 func (t *tries) run(x string, enlist func() (context.Context, error), try func(context.Context) error) error {
 	a := t.start(x)
 	defer t.finish(a)
@@ -83,6 +84,7 @@ func (t *tries) run(x string, enlist func() (context.Context, error), try func(c
 	return a.err
 }
 
+// start records a running try. Its error starts as errTryPanicked, and run replaces it only if the try returns.
 func (t *tries) start(x string) *attempt {
 	a := &attempt{branch: branchKey{xid: x}, err: errTryPanicked, done: make(chan struct{})}
 	t.mu.Lock()
@@ -94,6 +96,7 @@ func (t *tries) start(x string) *attempt {
 	return a
 }
 
+// finish removes a try from the running tries, remembers it if it failed, and wakes the confirms that wait for it.
 func (t *tries) finish(a *attempt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,6 +154,7 @@ func (t *tries) await(ctx context.Context, b rm.Branch) error {
 		attempts = append(attempts, a)
 	}
 	t.mu.Unlock()
+
 	for _, a := range attempts {
 		select {
 		case <-a.done:

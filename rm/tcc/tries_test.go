@@ -20,7 +20,7 @@ var errSoldOut = errors.New("sold out")
 
 func noStep(context.Context, int) error { return nil }
 
-// slowRegistry answers a registration a second after it has made the branch.
+// slowRegistry creates a branch immediately, but delays its reply to the registration by a second.
 type slowRegistry struct{ registry }
 
 func (r *slowRegistry) RegisterBranch(ctx context.Context, reg rm.Registration) (int64, error) {
@@ -29,7 +29,8 @@ func (r *slowRegistry) RegisterBranch(ctx context.Context, reg rm.Registration) 
 	return id, err
 }
 
-// Another process began the transaction, and commits before the try has even learned its branch id.
+// Another process began the transaction, and commits it before the try has learned its branch ID. The confirm must wait
+// for the try.
 func TestAConfirmWaitsForItsTry(t *testing.T) {
 	for result, want := range map[error]protocol.BranchStatus{
 		nil: protocol.BranchPhaseTwoCommitted, errSoldOut: protocol.BranchPhaseTwoCommitFailedUnretryable,

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// TestValuesArrive: confirm and cancel get what the try got, with the same types and
-// digits, whatever the type of the argument.
+// TestValuesArrive checks that confirm and cancel receive the same argument as the try, with the same types and digits,
+// for every type of argument.
 func TestValuesArrive(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		arrives(t, exacttest.Orders().Draw(t, "struct"))

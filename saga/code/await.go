@@ -55,9 +55,10 @@ func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) 
 	if len(cases) == 0 {
 		panic("saga: AwaitAny needs at least one case")
 	}
+
 	name := clip.Ellipsis(strings.Join(names, " or "), maxName)
 	cmd := &command{place: c.place(history.Wait, name), awaited: cases}
-	cmd.choose(names[0])
+	cmd.choose(names[0]) // the default until a signal arrives
 	input := map[string]any{}
 	for _, awaited := range cases {
 		input[cmd.fieldsKey(awaited.name)] = fieldsOf(awaited.payload)
@@ -67,6 +68,7 @@ func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) 
 		cmd.due = c.s.run.now.Add(timeout)
 		input["until"] = cmd.due.UTC().Format(time.RFC3339Nano)
 	}
+
 	row := c.do(cmd)
 	if row.Status != machine.Succeeded {
 		return "", fmt.Errorf("%s: %w within %v", name, ErrNoSignal, timeout)

@@ -53,6 +53,8 @@ func (r *run) refuse(logged, found history.Place) {
 	r.refused = r.changed(&history.Difference{Logged: logged, Found: found})
 }
 
+// changedAt returns a ChangedError for an action that the code still reaches, but whose value or undo has changed. The
+// formatted text becomes its Reason.
 func (r *run) changedAt(at history.Place, format string, args ...any) *ChangedError {
 	return &ChangedError{Saga: r.inst.ID, Flow: r.program.Name, Version: r.program.Version, Logged: at, Found: at,
 		Reason: fmt.Sprintf(format, args...)}

@@ -41,10 +41,10 @@ type command struct {
 	input any
 	// result is the type into which the function decodes the result. It is nil for timers and version lookups.
 	result reflect.Type
-	// suspect is true if this command's signal caused run.suspect to be set. noteReading then logs no fields for it, so
-	// that later runs have the same suspicion.
+	// causedSuspicion is true if this command's signal caused run.suspectedChange to be set. recordDecoding then logs
+	// no fields for it, so that later runs have the same suspicion.
 	suspect bool
-	// do makes the call of a step or of a nested saga.
+	// call makes the call of a step or of a nested saga.
 	do func(ctx context.Context) completion
 	// undo is the call's compensation, or nil if it has none.
 	undo func(ctx context.Context) error
@@ -58,9 +58,9 @@ type command struct {
 	retry *retryState
 	// value is the result, as JSON, of a version lookup, which completes immediately.
 	value string
-	// launched is true once do has been started. It is reset when a retry is scheduled.
+	// launched is true once call has been started. It is reset when a retry is scheduled.
 	launched bool
-	// repeats is true if the call may already have done its work, in an earlier run or in an attempt with an unknown
+	// mayHaveRun is true if the call may already have done its work, in an earlier run or in an attempt with an unknown
 	// outcome. A later failure then cannot prove that nothing was done.
 	repeats bool
 }
@@ -171,6 +171,7 @@ func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error
 	return step(c, name, nil, do, undo)
 }
 
+// runStep implements Step and StepWithRetry. retry is nil for a step that is not retried.
 func step[T any](c *Context, name string, retry *retryState, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	cmd := &command{place: c.place(history.Step, name), result: reflect.TypeFor[T](), retry: retry}
 	run := c.s.run
@@ -284,6 +285,7 @@ func (c *Context) Version(change string, oldest, newest int) int {
 		n, _ = value[int](c, c.do(cmd))
 	}
 	r.versions[change] = n
+
 	if n < oldest || n > newest {
 		if r.undoing && !r.h.Has(path) {
 			// Do not report changed code here. Either the saga was interrupted for an undo before it reached this call,

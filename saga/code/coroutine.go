@@ -14,7 +14,7 @@ type coroutine struct {
 	// path is the prefix of the paths of this coroutine's commands. For example, it is "2.1" for the first branch of a
 	// group that is the function's second action. It is empty for the saga's function itself.
 	path string
-	// n counts the commands and groups that the coroutine has created.
+	// actionCount counts the commands and groups that the coroutine has created.
 	n int
 	// resume wakes the coroutine. The value true makes it continue, and false makes it unwind.
 	resume chan bool
@@ -29,7 +29,7 @@ type coroutine struct {
 // unwound is the panic value that terminates a coroutine early.
 type unwound struct{}
 
-// spawn creates a coroutine for f and adds it to the ready queue. of is the group that it belongs to, or nil.
+// spawn creates a coroutine for f and adds it to the ready queue. group is the Group that it belongs to, or nil.
 func (r *run) spawn(of *Group, path string, f func(c *Context) error) *coroutine {
 	s := &coroutine{run: r, group: of, path: path, resume: make(chan bool)}
 	r.coroutines, r.ready = append(r.coroutines, s), append(r.ready, s)
@@ -91,7 +91,7 @@ func (r *run) runReady() {
 	}
 }
 
-// switchTo transfers control to s, and returns when s yields or ends. If goOn is false, s unwinds.
+// switchTo transfers control to s, and returns when s yields or ends. If proceed is false, s unwinds.
 func (r *run) switchTo(s *coroutine, goOn bool) {
 	r.current.Store(s)
 	s.resume <- goOn
@@ -144,8 +144,9 @@ type Group struct {
 	parent   *coroutine
 	path     string
 	branches []*coroutine
-	running  int
-	waiting  bool
+	// running counts the branches that have not ended. parentWaiting is true while parent is parked in Wait.
+	running int
+	waiting bool
 	// joined is the number of branches that had been started at the last Wait. The function has already received their
 	// errors, so join does not report them again.
 	joined int

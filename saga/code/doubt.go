@@ -14,8 +14,8 @@ import (
 
 // This file handles steps that are "in doubt": they failed with an unknown outcome, so they may have done their work. A
 // saga's function may handle such an error and succeed anyway, for example by charging another card. The first charge
-// may then exist although nobody expects it. Under preset 2 the engine undoes the step when the saga succeeds.
-// Otherwise it logs a warning.
+// may then exist although the application does not expect it. Under preset 2 the engine undoes the step when the saga
+// succeeds. Otherwise it logs a warning.
 
 // succeed ends a saga whose function has returned no error. Under preset 2, it first undoes the steps in doubt.
 func (r *run) succeed(ctx context.Context) error {

@@ -42,7 +42,8 @@ func (r *run) interrupted(ctx context.Context) error {
 	if err := r.flush(ctx); err != nil {
 		return err
 	}
-	for r.calls > 0 { // Wait for the calls in flight and log their results, which determine the steps that must be undone.
+	// Wait for the calls in flight and log their results, which determine the steps that must be undone.
+	for r.calls > 0 {
 		end := <-r.results
 		r.calls--
 		if ctx.Err() != nil {
@@ -95,8 +96,8 @@ func (r *run) toUndo() ([]*command, error) {
 }
 
 // undo runs the compensations in reverse order, stops at the first failure, and ends the saga. If the log does not yet
-// say that the saga is being undone, the caller passes the instance as note, and it is written with the first
-// compensation. Otherwise note is nil.
+// say that the saga is being undone, the caller passes the instance as unloggedInstance, and it is written with the
+// first compensation. Otherwise unloggedInstance is nil.
 func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 	todo, err := r.toUndo()
 	if err != nil {
@@ -124,7 +125,7 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 
 // beginUndo logs the start of cmd's compensation, and returns the compensation's row. Normally that is a new row. An
 // unfinished row from an earlier run is continued instead. After machine.MaxAttemptRows attempts, the last row is
-// reused, so that the log does not keep growing.
+// reused, so that the log does not keep growing. See undo for unloggedInstance.
 func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instance) (*machine.Row, error) {
 	switch last := r.h.Undo(cmd.row); {
 	case last == nil:
@@ -138,6 +139,7 @@ func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instanc
 		last.Input = map[string]any{keyAttemptAt: time.Now().UnixMilli()}
 		return last, r.writeUndoStart(ctx, &machine.Batch{Again: []*machine.Row{last}, Note: note})
 	}
+
 	row := &machine.Row{ID: r.RowID(), InstanceID: r.inst.ID, Name: cmd.row.Name, Type: cmd.row.Type, ServiceName: r.program.Key(),
 		ServiceMethod: history.ShortPath(pathOfUndo + cmd.row.ServiceMethod), CompensatedFor: cmd.row.ID, ForUpdate: true,
 		Started: time.Now().UTC().Truncate(time.Millisecond), Status: machine.Running}
@@ -288,7 +290,7 @@ func (r *run) resumeInner(ctx context.Context, inner *run) (*run, error) {
 	halted := *i
 	b, err := r.e.forwardBatch(ctx, &machine.Log{Instance: i, Rows: inner.h.Rows()}, inner.program)
 	if errors.Is(err, driver.ErrChanged) {
-		*i = halted
+		*i = halted // The saga cannot continue, so discard the changes that forwardBatch has made in memory.
 		return inner, nil
 	}
 	if err != nil {

@@ -27,10 +27,10 @@ type Engine struct {
 	programs map[string]*Program // by name@version
 	// waiting holds the runs that are waiting for a signal, by instance ID.
 	waiting map[string]listener
-	// watching starts the background checks for signals from other processes and for unread signals, at the first
+	// watchOnce starts the background checks for signals from other processes and for unread signals, at the first
 	// Register.
 	watching sync.Once
-	// ended holds the ended sagas that still have to be checked for unread signals, by ID.
+	// signalChecks holds the ended sagas that still have to be checked for unread signals, by ID.
 	ended map[string]signalCheck
 	// warnedWaits records the waits that checkDeadline has already warned about, by program and name.
 	warnedWaits sync.Map
@@ -237,8 +237,8 @@ func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program)
 	return b, nil
 }
 
-// replayTo replays a saga up to the step again, which has been reopened to run once more. It fails if the log has later
-// actions that the function reaches only after that step's failure.
+// replayTo replays a saga up to the step in the row reopened, which is about to run once more. It fails if the log has
+// later actions that the function reaches only after that step's failure.
 func (e *Engine) replayTo(ctx context.Context, log *machine.Log, p *Program, again *machine.Row) (*run, error) {
 	r := e.newRun(p, log.Instance, log.Rows)
 	if err := r.checkReplay(ctx); err != nil {
@@ -260,7 +260,8 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 		}
 		if log.Instance.Compensation != "" {
 			return e.Shown(log, d), nil
-		} // Otherwise the run ended before it saw the request.
+		}
+		// The run ended before it saw the request, so restart the saga to undo it.
 	}
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		if !may(log.Instance) {
@@ -288,8 +289,8 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 	}))
 }
 
-// resume returns a driver.Resume that calls begin, writes the restart batch that begin returns, and runs the saga. If
-// begin returns a nil batch, there is nothing to do, and the saga is returned unchanged.
+// resumeWith returns a driver.Resume that calls makeBatch, writes the restart batch that it returns, and runs the saga.
+// If makeBatch returns a nil batch, there is nothing to do, and the saga is returned unchanged.
 func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
 	return func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		id, p := log.Instance.ID, e.defined(d)
@@ -344,7 +345,7 @@ func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machi
 	}
 	var again []*machine.Row
 	switch {
-	case i.Compensation == machine.Succeeded:
+	case i.Compensation == machine.Succeeded: // already undone
 		return nil, nil
 	case undo:
 		i.Compensation = machine.Running
@@ -354,7 +355,7 @@ func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machi
 		}
 	case i.Compensation != "":
 		return nil, fmt.Errorf("%w: it is being undone; call Compensate to continue", machine.ErrDenied)
-	case !i.Live && i.Status != machine.Unknown:
+	case !i.Live && i.Status != machine.Unknown: // ended, and not merely halted
 		return nil, nil
 	default:
 		i.Status = machine.Running

@@ -47,6 +47,8 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	if !errors.Is(err, sagalog.ErrNotFound) {
 		return "", err
 	}
+
+	// The saga has not started, so store the signal in its mailbox.
 	if !e.hasMailboxes() {
 		return "", fmt.Errorf("%w, and a %T cannot keep a signal for a saga that has not started; it must implement sagalog.Lister", err, e.Store)
 	}
@@ -57,6 +59,8 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	if err != nil {
 		return "", err
 	}
+
+	// The saga may have started in the meantime, so look for it again.
 	log, err = e.Store.ByBusinessKey(ctx, e.Tenant, key)
 	if errors.Is(err, sagalog.ErrNotFound) {
 		return "", nil
@@ -104,7 +108,7 @@ func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*m
 		moved.Status = machine.Succeeded
 		moved.Ended = time.Now().UTC().Truncate(time.Millisecond)
 		err := write(&machine.Batch{Begun: []*machine.Row{addressedTo(i, s)}, Done: []*machine.Row{&moved}, Post: e.SignalNotice(i.ID)})
-		if errors.Is(err, sagalog.ErrExists) {
+		if errors.Is(err, sagalog.ErrExists) { // The saga already has the signal, so only finish the mailbox's row.
 			err = write(&machine.Batch{Done: []*machine.Row{&moved}})
 		}
 		if err != nil {

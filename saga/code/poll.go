@@ -22,9 +22,9 @@ type signalPoller struct {
 	e *Engine
 	// queue lists the instances that the current chunk-by-chunk pass has not read yet.
 	queue []string
-	// checked is the time up to which every signal is known to have been found, or to have a notice.
+	// checkedUntil is the time up to which every signal is known to have been found, or to have a notice.
 	checked time.Time
-	// behind is true if a read of all instances has failed, and must be repeated in the next round.
+	// fullPassPending is true if a read of all instances has failed, and must be repeated in the next round.
 	behind bool
 }
 

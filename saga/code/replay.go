@@ -53,6 +53,8 @@ func (r *run) dryRun(ctx context.Context) error {
 	return err
 }
 
+// dryRunNested does a dry run of the nested saga of cmd. If that saga has not started, it only checks that its code is
+// registered.
 func (r *run) dryRunInner(ctx context.Context, cmd *command) error {
 	inner, err := r.loadInner(ctx, cmd, cmd.place.Name)
 	if err == nil && inner != nil {

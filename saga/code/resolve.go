@@ -42,6 +42,7 @@ func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*d
 		b.Again, b.Done = nil, b.Again
 		return b, e.Log().Takes(row.Output)
 	})
+
 	wait, stopWaiting := context.WithCancelCause(ctx)
 	defer stopWaiting(nil)
 	return e.TakeUp(wait, id, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {

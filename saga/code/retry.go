@@ -51,7 +51,7 @@ func StepWithRetry[T any](c *Context, name string, p RetryPolicy, do func(ctx co
 // retry.
 type retryState struct {
 	policy RetryPolicy
-	// failed counts the attempts that have failed, and next is when the next one is due.
+	// failedAttempts counts the attempts that have failed, and nextAttempt is when the next attempt is due.
 	failed int
 	next   time.Time
 }

@@ -33,7 +33,7 @@ type run struct {
 	e       *Engine
 	program *Program
 	inst    *machine.Instance
-	// h holds the saga's rows, and tracks how far the replay has come.
+	// history holds the saga's rows, and tracks how far the replay has come.
 	h *history.History
 	// deadline is when the saga times out.
 	deadline time.Time
@@ -57,12 +57,12 @@ type run struct {
 	now time.Time
 	// versions caches the results of Context.Version, by the name of the change.
 	versions map[string]int
-	// issued lists the commands that the coroutines have issued and that begin has not processed yet.
+	// issued lists the commands that the coroutines have issued and that logIssuedCommands has not processed yet.
 	issued []*command
-	// open holds the unfinished commands, and all holds every command that the function has reached. Both are keyed by
-	// path.
+	// openCommands holds the unfinished commands, and allCommands holds every command that the function has reached.
+	// Both are keyed by path, which is also the ServiceMethod of a command's row.
 	open, all map[string]*command
-	// refused is a ChangedError that a coroutine has found, and that stops the run. See refuse.
+	// mismatchErr is a ChangedError that a coroutine has found, and that stops the run. See recordMismatch.
 	refused error
 	// out is the function's result, as JSON.
 	out string
@@ -73,17 +73,17 @@ type run struct {
 	// undoing is true if the saga is being undone. The function is then replayed only to recreate its undo functions,
 	// and is stopped at the end of the log.
 	undoing bool
-	// undone is the row of the step whose compensation is in progress.
+	// compensatingRow is the row of the step whose compensation is in progress.
 	undone *machine.Row
-	// first is true if this run has started the saga. The current code then wrote the whole log, so the input needs no
-	// check for changed types.
+	// startedSaga is true if this run has started the saga. The current code then wrote the whole log, so the input
+	// needs no check for changed types.
 	first bool
 	// dry is true for a dry run, which stops at the end of the log and neither writes nor calls anything.
 	dry bool
-	// suspect describes a sign that the code may have changed. Only a dry run fails because of it, since the code may
-	// just as well be unchanged.
+	// suspectedChange describes a sign that the code may have changed. Only a dry run fails because of it, since the
+	// code may just as well be unchanged.
 	suspect error
-	// hint is a possible cause to add to the ChangedError if the function later departs from the log.
+	// changeHint is a possible cause to add to the ChangedError if the function later departs from the log.
 	hint string
 	// warned holds the names of the actions that warn has already reported.
 	warned map[string]bool
@@ -92,7 +92,7 @@ type run struct {
 
 	// results receives the outcomes of the steps and nested sagas that are in flight.
 	results chan completion
-	// calls is the number of steps and nested sagas in flight.
+	// callsInFlight is the number of steps and nested sagas in flight.
 	calls int
 }
 
@@ -121,7 +121,7 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 // errUndo makes play stop the saga's function before it has returned, so that the saga can be undone.
 var errUndo = errors.New("the saga is undone")
 
-// run executes the saga until it has ended, including any compensation. If run returns an error, the saga has not
+// execute runs the saga until it has ended, including any compensation. If execute returns an error, the saga has not
 // ended, and can be resumed from its log.
 func (r *run) run(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
@@ -159,8 +159,8 @@ func (r *run) checkReplay(ctx context.Context) error {
 	return nil
 }
 
-// play runs the saga's function until it returns, and returns its coroutine. Steps run with the context calls, so that
-// they can be canceled separately from ctx. play returns errUndo if the function must be stopped to undo the saga.
+// play runs the saga's function until it returns, and returns its coroutine. Steps run with callCtx, so that they can
+// be canceled separately from ctx. play returns errUndo if the function must be stopped to undo the saga.
 func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
 	in, _ := r.inst.StartParams[codeIn].(string)
 	if !r.first && (!r.undoing || r.h.Behind()) {
@@ -241,6 +241,8 @@ func (r *run) begin(ctx context.Context) error {
 			cmd.retry.restore(row)
 			continue
 		}
+
+		// The command is new, so it needs a row.
 		if err := r.checkDeadline(cmd); err != nil {
 			return r.abortStep(err, cmd)
 		}
@@ -374,8 +376,8 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 // nextCompletion starts the calls that are due, and waits until a command has its final outcome. Failed attempts that
 // can be retried are handled here, and are not returned.
 func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
+	// If a result is still held, the function has issued no new command whose batch could carry it. Write it now.
 	if err := r.flush(ctx); err != nil {
-		// If a result is still held, the function has issued no new command whose batch could carry it. Write it now.
 		return completion{}, err
 	}
 	for {
@@ -430,6 +432,7 @@ func (r *run) record(ctx context.Context, end completion) error {
 			return err
 		}
 	}
+
 	row.Status = end.status
 	row.Failure = end.failure
 	r.h.End(row, time.Now(), end.value)
@@ -445,6 +448,7 @@ func (r *run) record(ctx context.Context, end completion) error {
 		row.Output.(map[string]any)[keySignalRow] = end.signal.ID
 	}
 	r.noteReading(cmd)
+
 	rows := []*machine.Row{row}
 	if s := end.signal; s != nil {
 		s.Status = machine.Succeeded

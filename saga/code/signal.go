@@ -88,7 +88,7 @@ func (e *Engine) send(ctx context.Context, i *machine.Instance, row *machine.Row
 		return err
 	case refusesSignals(i) && o.Key == "":
 		return ErrEnded
-	case refusesSignals(i):
+	case refusesSignals(i): // The signal has an idempotency key, so it may repeat a signal that the saga has received.
 		return e.undelivered(ctx, i.ID, row.ID)
 	}
 	row.InstanceID = i.ID

@@ -153,6 +153,8 @@ func (r *run) checkLogged(cmd *command) error {
 	if cmd.signal == "" {
 		return r.checkValue(cmd.place, history.Value(row), cmd.result, row.Output)
 	}
+
+	// The result is the payload of a signal.
 	d, err := r.e.diff(r.inst.ID, history.Value(row), cmd.result)
 	if err == nil {
 		return r.checkFields(cmd, d)
@@ -249,6 +251,7 @@ func (e *Engine) noteInput(i *machine.Instance, in string, t reflect.Type) {
 	}
 }
 
+// unreadMembers returns the value to store under keyWriteOnly: the unread members of d, each followed by a comma.
 func unreadMembers(d exactjson.Difference) string {
 	var list strings.Builder
 	for _, m := range d.Unread {

@@ -24,7 +24,7 @@ const namePrefix = "$Saga_"
 // Begin chooses the id of a new saga and activates the saga. It returns the id and the context of the run, as Claim
 // does.
 //
-// known is true if the saga will be written to the log. Only a logged saga becomes a global transaction, and its id is
+// logged is true if the saga will be written to the log. Only a logged saga becomes a global transaction, and its id is
 // then the XID.
 func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout time.Duration) (id string, life context.Context, err error) {
 	id = sagalog.NewID(time.Now())
@@ -56,6 +56,8 @@ func rootID(i *machine.Instance) string {
 
 // RowID returns the id for a log row that has no branch at the coordinator. The ids ascend, and are unique within an
 // instance. They are numeric because a Java engine that continues the saga may report a row's id as a branch id.
+//
+// An id has the current time in milliseconds in its high bits, and a counter in its low bits.
 func (d *Driver) RowID() string {
 	const counterBits = 21
 	n := d.rows.Add(1) & (1<<counterBits - 1)
@@ -77,9 +79,10 @@ type Transaction struct {
 	Repeated bool
 }
 
+// hasBranches reports whether the instance registers its states as branches at the coordinator.
 func (t Transaction) hasBranches() bool { return t.XID != "" && !t.NoBranches && !t.Repeated }
 
-// TransactionOf returns the Transaction of an instance, whose definition has the given name. known is true if the
+// TransactionOf returns the Transaction of an instance, whose definition has the given name. logged is true if the
 // instance is written to the log.
 func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Transaction {
 	t := Transaction{Driver: d, Machine: name, Root: rootID(i)}
@@ -182,8 +185,8 @@ func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 // Tell reports a batch that is already in the log to the coordinator: the status of each finished row, and the end of
 // the saga if the batch contains it.
 //
-// timeout is the saga's timeout. branch maps a finished row to the row whose id is the branch id, such as the first
-// attempt of a retried state. It returns nil if there is no branch to report.
+// timeout is the saga's timeout. branchRowOf maps a finished row to the row whose id is the branch id, such as the
+// first attempt of a retried state. It returns nil if there is no branch to report.
 func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) {
 	if t.hasBranches() {
 		for _, r := range b.Done {
@@ -197,8 +200,8 @@ func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Du
 	}
 }
 
-// reportBranch reports the outcome of the finished row r as the status of its branch. first is the row whose id is the
-// branch id.
+// reportBranch reports the outcome of the finished row r as the status of its branch. branchRow is the row whose id is
+// the branch id.
 func (t Transaction) reportBranch(ctx context.Context, r, first *machine.Row) {
 	status := branchStatus(r)
 	if status == protocol.BranchPhaseTwoCommitted && !t.ReportSuccess && r.RetriedFor == "" && r.Failure == nil {

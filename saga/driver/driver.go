@@ -115,6 +115,7 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	d.reports = reports{unsent: map[string]report{}}
 	d.stopObserving = func() {}
 	d.rows.Store(uint64(rand.Uint32())) // A random start keeps the row ids apart from the ids of other drivers.
+
 	// Wait for the next millisecond. Row ids contain the time, and a driver that has just closed may have used ids of
 	// this millisecond in the sagas that this driver will continue.
 	for opened := time.Now().UnixMilli(); time.Now().UnixMilli() == opened; {
@@ -153,6 +154,8 @@ func (d *Driver) Close(ctx context.Context) error {
 	case <-ctx.Done():
 		err = fmt.Errorf("saga: stopped while sagas were running; Recover goes on with them: %w", context.Cause(ctx))
 	}
+
+	// Cancel the sagas that are still running, and give them a moment to stop.
 	d.mu.Lock()
 	d.closed = true
 	for _, l := range d.running {
@@ -163,6 +166,7 @@ func (d *Driver) Close(ctx context.Context) error {
 	case <-done:
 	case <-time.After(closeGrace):
 	}
+
 	d.removeAcknowledgedOnClose()
 	d.stopObserving()
 	d.failures.clear()

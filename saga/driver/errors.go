@@ -97,6 +97,8 @@ func (d *Driver) FailureOf(err error) *machine.Failure {
 	if f.Network == machine.NoNetwork {
 		networkClasses(f, err)
 	}
+
+	// Without a class of its own, the failure takes the first name. The other names go into Also, without duplicates.
 	names := append(f.Also, runtimeException, fmt.Sprintf("%T", errdoc.Bare(err)))
 	if f.Class == "" {
 		f.Class = names[0]

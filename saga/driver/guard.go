@@ -16,7 +16,7 @@ import (
 var ErrBrokeOff = errors.New("the code of the state ended its goroutine: runtime.Goexit, or a test's FailNow")
 
 // Go runs call in a new goroutine and sends its result to results. If the goroutine exits before call returns, as with
-// runtime.Goexit, Go sends broken instead, so that the receiver never waits forever.
+// runtime.Goexit, Go sends fallback instead, so that the receiver never waits forever.
 func Go[T any](results chan<- T, broken T, call func() T) {
 	go func() {
 		result := broken
@@ -25,8 +25,8 @@ func Go[T any](results chan<- T, broken T, call func() T) {
 	}()
 }
 
-// Protect calls run, which is application code, and turns a panic into an error. The parameter id is the saga's id, and
-// the parameter what describes the code for messages, as in "step charge".
+// Protect calls run, which is application code, and turns a panic into an error. id is the saga's id, and description
+// names the code in messages, as in "step charge".
 func (d *Driver) Protect(id, what string, run func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {

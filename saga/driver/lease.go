@@ -86,8 +86,8 @@ func (d *Driver) releaseIdle() {
 	defer cancel()
 	const task = "release"
 	if err := store.Release(ctx, batch); err != nil {
-		// The next search finds these sagas and declines them again. After Close, other nodes get them when this node's
-		// lease expires.
+		// The next search finds these sagas and tries to release them again. After Close, other nodes get them when
+		// this node's lease expires.
 		d.needsRescan.Store(true)
 		d.failures.takeovers.Failed(ctx, d.Application, task, "saga: sagas could not be released; other nodes get them later",
 			"sagas", len(batch), "error", err)

@@ -27,9 +27,9 @@ const (
 	logAttempts  = 10
 )
 
-// retry calls first, and after a transient error calls again until it succeeds or the retries are exhausted. There are
-// two functions because a repeated write must check whether an earlier attempt took effect, and the first attempt need
-// not. id names the saga in log messages and metrics.
+// retry calls firstAttempt. After a transient error, it calls nextAttempt until that succeeds or the retries are
+// exhausted. There are two functions because a repeated write must check whether an earlier attempt took effect, and
+// the first attempt need not. id names the saga in log messages and metrics.
 func (l Log) retry(ctx context.Context, id string, first, again func() error) error {
 	failing := l.d.failures.log
 	defer failing.Done(ctx, l.d.Application, id)
@@ -89,10 +89,10 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 	return err
 }
 
-// has reports whether the log contains a batch whose write had an unknown outcome.
+// wasWritten reports whether the log contains a batch whose write had an unknown outcome.
 //
 // A restart is normally recognized by the instance's new Updated time. But two nodes that restart a saga in the same
-// millisecond write the same time, so for a restart has also checks that this node is the owner.
+// millisecond write the same time, so for a restart wasWritten also checks that this node is the owner.
 func (l Log) has(ctx context.Context, log *machine.Log, b *machine.Batch) (bool, error) {
 	store, hasOwners := l.d.Store.(sagalog.Owner)
 	if !b.In(log) || !hasOwners || b.Restart == nil || b.Restart.ParentID != "" || b.Finish != nil {

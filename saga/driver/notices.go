@@ -121,6 +121,7 @@ func (o *ownNotices) read(ctx context.Context) error {
 		}
 	}
 	if time.Since(o.lastRead) > signalExpiry/2 {
+		// The previous read was so long ago that other nodes may have removed notices of signals as expired.
 		d.noticesMissed.Store(true)
 	}
 	o.lastRead = time.Now()
@@ -226,11 +227,14 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 	if err != nil {
 		return nil, nil, err
 	}
+
+	// Sort the notices of each saga by descending tag, so that the notice of its last end comes first.
 	slices.SortFunc(all, func(a, b machine.Notice) int {
 		return cmp.Or(cmp.Compare(a.Instance, b.Instance), cmp.Compare(b.Tag, a.Tag))
 	})
 	now := time.Now()
 	seen := make(map[machine.Notice]time.Time, len(all))
+	// These sets hold the ids of the sagas for which the loop has already passed a notice of that kind.
 	unreported := map[string]bool{}
 	retried := map[string]bool{}
 	followedUp := map[string]bool{}
@@ -258,6 +262,7 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 		}
 	}
 	o.seen = seen
+
 	for _, id := range d.failures.followUps.Items(d.Application) {
 		if !followedUp[id] {
 			d.failures.followUps.Done(ctx, d.Application, id)

@@ -77,6 +77,7 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 	clear(d.refused) // More code may have been registered since these sagas were refused.
 	d.mu.Unlock()
 	d.failures.takeovers.Clear()
+
 	var own, adopted []*machine.Log
 	var ofOwn, ofDead error
 	var all sync.WaitGroup
@@ -97,6 +98,7 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 		ofDead = errors.Join(ofDead, d.recoverAll(ctx, adopted, resume))
 	})
 	all.Wait()
+
 	found := map[string]bool{}
 	for _, log := range slices.Concat(own, adopted) {
 		// Interrupted may list a saga that was just adopted, so count each id once.

@@ -26,7 +26,7 @@ type report struct {
 	// notices are removed from the log once the coordinator has acknowledged the report.
 	notices []machine.Notice
 	// failedAfterSuccess is set if the saga succeeded, and a later compensation of it failed. The coordinator may then
-	// leave the retries to the nodes (see leavesRetry). In that case retry is called, if it is not nil.
+	// leave the retries to the nodes (see coordinatorLeavesRetry). In that case retry is called, if it is not nil.
 	failedAfterSuccess bool
 	retry              func()
 }
@@ -111,7 +111,7 @@ func globalStatus(i *machine.Instance) protocol.GlobalStatus {
 // reportTimeout is the timeout for one attempt to send a report, if a failed attempt will be repeated.
 const reportTimeout = 5 * time.Second
 
-// abandon ends the global transaction of a saga that could not be started. known is as for Begin.
+// abandon ends the global transaction of a saga that could not be started. logged is as for Begin.
 func (d *Driver) abandon(ctx context.Context, id string, known bool) {
 	if d.Coordinator == nil || !known {
 		return

@@ -118,10 +118,10 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 // nextRetry returns the time when the next attempt to undo a saga is due. The backoff grows with the number of failed
 // attempts.
 //
-// failed is true if another attempt could undo more. That is the case if the undo of a step has failed, or if the last
-// attempt made progress and then stopped, as it does at the engine's timeout.
+// worthRetrying is true if another attempt could undo more. That is the case if the undo of a step has failed, or if
+// the last attempt made progress and then stopped, as it does at the engine's timeout.
 func nextRetry(log *machine.Log) (due time.Time, failed bool) {
-	attempts := map[string]int{}
+	attempts := map[string]int{} // The key is the id of the row that could not be undone.
 	var last time.Time
 	for _, r := range log.Rows {
 		switch {

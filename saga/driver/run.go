@@ -58,7 +58,7 @@ func (r *Run) Wait(ctx context.Context) (*Saga, error) {
 }
 
 // Run drives an active saga in a new goroutine. It calls run, which returns when the saga has ended or stopped. It then
-// calls shown to get the state that Wait returns, and makes the saga inactive.
+// calls snapshot to get the state that Wait returns, and makes the saga inactive.
 //
 // unanswered is the error of the saga's first write if the outcome of that write is unknown, and nil otherwise. If it
 // is set, run is called only if the saga turns out to be in the log.
@@ -96,7 +96,7 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 // context, so the start gives up only if the log stalls.
 const startGrace = 250 * time.Millisecond
 
-// WhileStarting returns the context to use until First has returned. It is derived from life, the context of the run,
+// WhileStarting returns the context to use until First has returned. It is derived from runCtx, the context of the run,
 // and is also cancelled startGrace after the caller's context ends. Call stop to release it.
 func WhileStarting(life, caller context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(life)
@@ -112,7 +112,7 @@ func WhileStarting(life, caller context.Context) (ctx context.Context, stop func
 }
 
 // First writes the first batch of a new instance. It does not retry, because the application can repeat the start.
-// known is as for Begin.
+// logged is as for Begin.
 //
 // If the error is sagalog.ErrUnanswered, the outcome is unknown, and the caller passes the error to Run, which checks
 // whether the instance is in the log. After any other error the saga has not started: First ends its global transaction

@@ -104,7 +104,7 @@ func compile(text string) (node, error) {
 	return p.whole()
 }
 
-// run evaluates a tree with root as both #root and #this, and charges the work to w.
+// evaluateTree evaluates a tree with root as both #root and #this, and charges the work to w.
 func run(tree node, root any, w *work) (any, error) {
 	root = operand(root)
 	v, err := tree(&scope{root: root, this: root, work: w})

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/expression"
 )
 
-// TestTranscripts runs testdata: "vars" sets #root, "eval" and "script" run one
-// text a line, or one in all.
+// TestTranscripts runs the files in testdata. The command "vars" sets #root, "eval" evaluates each line of its input as
+// an expression, and "script" runs its whole input as one script.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var root any
@@ -65,7 +65,8 @@ func show(out *strings.Builder, v any, err error) {
 	fmt.Fprintf(out, "%s\n", text)
 }
 
-// TestWork: values that are put into each other do not grow beyond all bounds.
+// TestWork checks that the work budget stops expressions and scripts that build ever larger values by nesting or
+// concatenation.
 func TestWork(t *testing.T) {
 	root := map[string]any{"t": strings.Repeat("x", 1<<20)}
 	for _, text := range []string{"{[t]}" + strings.Repeat(".![{#this, #this}]", 6), strings.Repeat("[t] + ", 20) + "''"} {
@@ -80,9 +81,10 @@ func TestWork(t *testing.T) {
 	require.ErrorContains(t, err, "too many values")
 }
 
-// TestLookupsAreCheap: a lookup for each element of a list is linear work, however large the map or list is in which it looks.
+// TestLookupsAreCheap checks that one lookup for each element of a list costs linear work, whatever the size of the map
+// or list that is searched.
 func TestLookupsAreCheap(t *testing.T) {
-	const n = 5000 // its square is beyond the bound
+	const n = 5000 // The square of n exceeds the work budget.
 	ids := make([]any, n)
 	prices := map[string]any{}
 	for i := range ids {
@@ -102,7 +104,7 @@ func TestLookupsAreCheap(t *testing.T) {
 	require.ErrorContains(t, err, "too many values")
 }
 
-// FuzzParse: no text may crash the parser or the evaluation.
+// FuzzParse checks that no text crashes the parser or the evaluation.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{"$.[a]", "[a] == 1 || [b].size() > 2", "#root?.x ?: {1,'b'}", "[l].?[#this[x] == null].size()",
 		"$Exception{java.lang.Throwable}", "if (a) { throw new X('m') } else { 'h' + b }", "T(java.lang.Math).max(1,2)", "def x = [a:1]\nx.a"} {

@@ -14,11 +14,11 @@ import (
 type tokenKind uint8
 
 const (
-	end tokenKind = iota
-	name
-	number
-	text
-	sign
+	end    tokenKind = iota // the end of the source
+	name                    // an identifier or keyword
+	number                  // a number literal
+	text                    // a string literal
+	sign                    // an operator or punctuation mark
 )
 
 type token struct {
@@ -46,7 +46,7 @@ type lexer struct {
 	groovy bool
 }
 
-// lex splits a SpEL expression, or a script if groovy is set, into tokens. The last token has the kind end.
+// lex splits a SpEL expression, or a script if groovy is set, into tokens. The last token has the kind tokenEnd.
 func lex(source string, groovy bool) ([]token, error) {
 	if len(source) > maxText {
 		return nil, fmt.Errorf("%d bytes; an expression may have %d at most", len(source), maxText)
@@ -97,11 +97,12 @@ func (l *lexer) space() (line bool, err error) {
 	return line, nil
 }
 
-// bad returns a syntax error for the byte offset at.
+// syntaxError returns a syntax error at the given byte offset.
 func (l *lexer) bad(at int, format string, args ...any) error {
 	return fmt.Errorf("%q, character %d: %s", l.source, utf8.RuneCountInString(l.source[:at])+1, fmt.Sprintf(format, args...))
 }
 
+// next reads the token that begins at the current position.
 func (l *lexer) next() (token, error) {
 	start := l.at
 	r, width := utf8.DecodeRuneInString(l.source[start:])

@@ -55,6 +55,7 @@ func numberText(v any) string {
 func exact(v any) (*big.Rat, error) {
 	text := numberText(v)
 	digits, exponent, _ := strings.Cut(strings.ToLower(text), "e")
+	// The leading "0" makes a missing exponent count as zero.
 	power, err := strconv.Atoi("0" + strings.TrimLeft(exponent, "+-"))
 	if err != nil || power > maxDigits || len(digits) > maxDigits {
 		return nil, fmt.Errorf("%s has more than %d digits", Describe(v), maxDigits)
@@ -66,8 +67,8 @@ func exact(v any) (*big.Rat, error) {
 	return r, nil
 }
 
-// result converts r, which must have a finite decimal form, to a number. If whole is false, the number is never an
-// integer: 2 becomes 2.0.
+// numberFromRat converts r, which must have a finite decimal form, to a number. If allowInteger is false, the number is
+// never an integer: 2 becomes 2.0.
 func result(r *big.Rat, whole bool) (any, error) {
 	places, _ := r.FloatPrec()
 	if places > maxDigits || r.Num().BitLen() > 4*maxDigits {
@@ -94,7 +95,7 @@ func wasRounded(v any) bool {
 }
 
 // shorterResult returns the exact result of an operation on the operands a, unless an operand was rounded. In that case
-// it also computes the operation in float64 with the function of, and returns the result with the shorter text.
+// it also computes the operation in float64 with floatOp, and returns the result with the shorter text.
 func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
 	if !wasRounded(a[0]) && !wasRounded(a[1]) {
 		return exact
@@ -108,9 +109,9 @@ func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
 	return f
 }
 
-// arithmetic builds a binary operator from three implementations. whole is the fast path for two int64 values, and
-// returns false if the result might overflow. of is the exact operation. float is used for rounded and non-finite
-// operands.
+// arithmetic builds a binary operator from three implementations. intOp is the fast path for two int64 values, and
+// returns false if the result might overflow. exactOp is the exact operation. floatOp is used for rounded and
+// non-finite operands.
 func arithmetic(sign string, whole func(a, b int64) (int64, bool), of func(z, a, b *big.Rat) *big.Rat, float func(a, b float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		if x, ok := a[0].(int64); ok {
@@ -290,6 +291,7 @@ func rounded(up bool) func(a []any) (any, error) {
 		if err != nil {
 			return nil, err
 		}
+		// The ceiling of r is the negated floor of -r.
 		if up {
 			r.Neg(r)
 		}

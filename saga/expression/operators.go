@@ -154,6 +154,7 @@ func compareNumbers(a, b any) int {
 	return exactjson.Compare(json.Number(numberText(a)), json.Number(numberText(b)))
 }
 
+// comparisonOperator returns an operator that compares its two operands, and passes their order (-1, 0 or 1) to holds.
 func comparison(holds func(order int) bool) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		order, err := compare(a[0], a[1])
@@ -210,6 +211,7 @@ func matches(a []any) (any, error) {
 	return re.MatchString(Text(a[0])), nil
 }
 
+// between implements "x between {low, high}". Both bounds are inclusive.
 func between(a []any) (any, error) {
 	bounds, ok := a[1].([]any)
 	if !ok || len(bounds) != 2 {

@@ -37,8 +37,8 @@ func apply(name string, f func(a []any) (any, error), arguments ...node) node {
 	}
 }
 
-// lookUp is like apply, for an f that does not iterate over the list or map in its first argument. It does not charge
-// the size of that argument to the work budget, so reading from a large list stays cheap.
+// applyLookup is like apply, for an f that does not iterate over the list or map in its first argument. It does not
+// charge the size of that argument to the work budget, so reading from a large list stays cheap.
 func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
 	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
@@ -93,6 +93,7 @@ type parser struct {
 
 func (p *parser) peek() token { return p.tokens[p.at] }
 
+// take consumes the next token and returns it. At the end of the source, it keeps returning the end token.
 func (p *parser) take() token {
 	token := p.tokens[p.at]
 	if token.kind != end {
@@ -101,6 +102,7 @@ func (p *parser) take() token {
 	return token
 }
 
+// nextIs reports whether the next token is one of the given signs. It does not consume the token.
 func (p *parser) is(signs ...string) bool {
 	token := p.peek()
 	for _, s := range signs {
@@ -117,6 +119,7 @@ func (p *parser) word(word string) bool {
 	return !p.groovy && token.kind == name && strings.EqualFold(token.text, word)
 }
 
+// accept consumes the next token if it is the sign s, and reports whether it did.
 func (p *parser) accept(s string) bool {
 	if p.is(s) {
 		p.at++
@@ -236,6 +239,7 @@ func (p *parser) levels() [][]operator {
 	return springLevels
 }
 
+// acceptOperator consumes the next token if it is a binary operator of the given precedence level.
 func (p *parser) operator(level int) (operator, bool) {
 	if p.groovy && p.peek().line { // In a script, a new line begins a new statement.
 		return operator{}, false
@@ -249,6 +253,7 @@ func (p *parser) operator(level int) (operator, bool) {
 	return operator{}, false
 }
 
+// unary parses a value with its prefix operators, and with the properties, calls and indexes that follow it.
 func (p *parser) unary() (node, error) {
 	defer func() { p.depth-- }()
 	if err := p.deeper(); err != nil {
@@ -301,7 +306,7 @@ func (p *parser) postfix(x node) (n node, more bool, err error) {
 	return x, false, nil
 }
 
-// member parses the rest of a property access or method call on x, whose name was already read. safe is set for the
+// member parses the rest of a property access or method call on x, whose name was already read. nullSafe is set for the
 // operator ?., which gives null if x is null.
 func (p *parser) member(x node, name string, safe bool) (node, error) {
 	if !p.accept("(") {
@@ -372,6 +377,8 @@ func (p *parser) selection(x node, form string) (node, error) {
 	return pick(x, p.truth(inner), form, cost), err
 }
 
+// primary parses a value without operators: a literal, a name, a variable, a leading [index], or an expression in
+// parentheses.
 func (p *parser) primary() (node, error) {
 	token := p.take()
 	switch token.kind {
@@ -406,8 +413,10 @@ func (p *parser) primary() (node, error) {
 	return nil, p.bad(token, "%s is not expected here", token)
 }
 
+// thisNode is the node for #this.
 func this(s *scope) (any, error) { return s.this, nil }
 
+// variable parses the name after a #.
 func (p *parser) variable() (node, error) {
 	variable := p.take()
 	switch variable.text {

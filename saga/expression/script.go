@@ -136,7 +136,7 @@ func (p *scriptParser) statement() (statement, error) {
 	first := p.peek()
 	following := p.tokens[min(p.at+1, len(p.tokens)-1)]
 	switch {
-	case first.kind != name:
+	case first.kind != name: // The statement is a bare expression, which is parsed below.
 	case first.text == "if":
 		p.take()
 		return p.conditional()
@@ -161,8 +161,8 @@ func (p *scriptParser) statement() (statement, error) {
 		value, err := p.expression()
 		return statement{variable: variable, value: value}, err
 	case following.kind == sign && following.text == "=":
-		p.take()
-		p.take()
+		p.take() // the variable
+		p.take() // the =
 		value, err := p.expression()
 		return statement{variable: first.text, value: value}, err
 	}
@@ -170,6 +170,7 @@ func (p *scriptParser) statement() (statement, error) {
 	return statement{value: value}, err
 }
 
+// ifStatement parses the rest of an if statement, after the keyword.
 func (p *scriptParser) conditional() (statement, error) {
 	s := statement{kind: "if"}
 	err := p.want("(")
@@ -192,6 +193,7 @@ func (p *scriptParser) conditional() (statement, error) {
 	return s, err
 }
 
+// branch parses the body of an if or else: a block in braces, or a single statement.
 func (p *scriptParser) branch() ([]statement, error) {
 	if p.accept("{") {
 		return p.block("}")

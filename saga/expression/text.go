@@ -38,7 +38,7 @@ func ofText(s string) map[string]call {
 
 func units(s string) []uint16 { return utf16.Encode([]rune(s)) }
 
-// unitAt converts the byte offset at in s to an offset in UTF-16 code units. The offset -1, which means "not found", is
+// utf16Offset converts a byte offset in s to an offset in UTF-16 code units. The offset -1, which means "not found", is
 // returned unchanged.
 func unitAt(s string, at int) any {
 	if at < 0 {
@@ -65,6 +65,7 @@ func splitText(s, separator string) (any, error) {
 	return all, nil
 }
 
+// substring implements substring(from) and substring(from, to) on the UTF-16 code units of a string.
 func substring(s []uint16, a []any) (any, error) {
 	from, ok := a[0].(int64)
 	to := int64(len(s))

@@ -77,7 +77,7 @@ func choice(c condition, yes, no node) node {
 	}
 }
 
-// junction returns the node for left || right if or is set, and for left && right otherwise. The right operand is
+// shortCircuit returns the node for left || right if isOr is set, and for left && right otherwise. The right operand is
 // evaluated only if necessary.
 func junction(left, right condition, or bool) node {
 	return func(s *scope) (any, error) {
@@ -93,8 +93,8 @@ func junction(left, right condition, or bool) node {
 // empty string.
 func isPresent(v any) bool { return v != nil && v != "" }
 
-// elvis returns the node for first ?: otherwise. Its value is the value of first if takes accepts it, and the value of
-// otherwise if not.
+// elvis returns the node for first ?: otherwise. Its value is the value of first if keepsFirst accepts that value, and
+// the value of otherwise if not.
 func elvis(first, otherwise node, takes func(any) bool) node {
 	return func(s *scope) (any, error) {
 		v, err := first(s)
@@ -105,8 +105,8 @@ func elvis(first, otherwise node, takes func(any) bool) node {
 	}
 }
 
-// each evaluates of to a list, and calls do for each element until do returns false. In the scope that do receives,
-// #this is the element. Each element is charged cost units of the work budget.
+// forEachElement evaluates source to a list, and calls visit for each element until visit returns false. In the scope
+// that visit receives, #this is the element. Each element is charged cost units of the work budget.
 func each(s *scope, of node, cost int, do func(element any, inner *scope) (more bool, err error)) error {
 	v, err := of(s)
 	if err != nil {
@@ -128,7 +128,7 @@ func each(s *scope, of node, cost int, do func(element any, inner *scope) (more 
 	return nil
 }
 
-// project returns the node for the projection of.![value], which maps each element of a list to a value.
+// project returns the node for the projection source.![value], which maps each element of a list to a value.
 func project(of, value node, cost int) node {
 	return func(s *scope) (any, error) {
 		values := []any{}

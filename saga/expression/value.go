@@ -174,6 +174,7 @@ func index(v, key any) (any, error) {
 	return nil, fmt.Errorf("[%s] of %s", Text(key), Describe(v))
 }
 
+// asList returns the elements of v for a selection or projection. It fails if v is not a list.
 func list(v any) ([]any, error) {
 	switch v := Plain(v).(type) {
 	case nil:

@@ -31,8 +31,8 @@ const order = `{"Name": "order <&>", "Version": "1", "StartState": "Reserve", "S
   "Failed": {"Type": "Fail", "ErrorCode": "E"},
   "Done": {"Type": "Succeed"}}}`
 
-// TestPictures compares with the pictures of testdata, which somebody has looked at,
-// and reads them as XML.
+// TestPictures compares the generated images with the files in testdata, which a person has reviewed. It also checks
+// that the images are well-formed XML.
 func TestPictures(t *testing.T) {
 	m, err := statelang.Parse([]byte(order))
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestPictures(t *testing.T) {
 	}
 }
 
-// TestNothingOverlaps in pictures of machines of any form.
+// TestNothingOverlaps checks that the boxes do not overlap in the image of a state machine with many parallel paths.
 func TestNothingOverlaps(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(`{"Name": "wide", "StartState": "C", "States": {"C": {"Type": "Choice", "Choices": [`)

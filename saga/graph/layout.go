@@ -71,6 +71,7 @@ func arrange(m *statelang.Machine) *layout {
 	for _, name := range m.Order {
 		l.connect(m.States[name], byName)
 	}
+
 	l.rank(dot)
 	l.besideOwners()
 	l.bend()
@@ -79,6 +80,7 @@ func arrange(m *statelang.Machine) *layout {
 	return l
 }
 
+// addEdges adds the edges that leave the state s.
 func (l *layout) connect(s *statelang.State, byName map[string]*node) {
 	from := byName[s.Name]
 	add := func(to, kind, label string) {
@@ -129,6 +131,8 @@ func (l *layout) rank(dot *node) {
 			visit(n)
 		}
 	}
+
+	// The reverse of the order in which the search has finished the nodes is a topological order.
 	slices.Reverse(sorted)
 	for _, n := range sorted {
 		for _, e := range out[n] {
@@ -211,6 +215,7 @@ func (l *layout) order() {
 	}
 }
 
+// averageX returns the average x coordinate of n's neighbours, or n's own if it has none.
 func average(n *node, near []*node) float64 {
 	if len(near) == 0 {
 		return n.x
@@ -255,6 +260,8 @@ func (l *layout) place() {
 			}
 		}
 	}
+
+	// Stack the layers from the top, and find the left and right ends of the diagram.
 	y := float64(margin)
 	left, right := 0.0, 0.0
 	for _, layer := range l.layers {
@@ -274,6 +281,7 @@ func (l *layout) place() {
 			n.x += margin - left
 		}
 	}
+
 	backs := 0
 	for _, e := range l.edges {
 		if e.back {

@@ -21,6 +21,7 @@ type Progress struct {
 	Rows []*machine.Row
 }
 
+// style is the image's style sheet. The classes SU, FA, UN, RU and SK are the values of machine.Status.
 const style = `
 text{font:13px system-ui,-apple-system,"Segoe UI",sans-serif;fill:#1f2933;text-anchor:middle}
 .small{font-size:11px;fill:#52606d}.title{font-size:15px;font-weight:600;text-anchor:start}.left{text-anchor:start}
@@ -48,6 +49,7 @@ func SVG(m *statelang.Machine, p Progress) []byte {
 	d.b.WriteString(`<marker id="a" viewBox="0 0 10 10" refX="9" refY="5" markerWidth="7" markerHeight="7" orient="auto"><path d="M0 0L10 5L0 10z" fill="#7b8794"/></marker>`)
 	fmt.Fprintf(&d.b, "</defs>\n<rect width=\"100%%\" height=\"100%%\" fill=\"#fff\"/>\n")
 	d.head(m, p)
+
 	fmt.Fprintf(&d.b, "<g transform=\"translate(0 %d)\">\n", head)
 	backs := 0
 	for _, e := range d.edges {
@@ -66,6 +68,7 @@ func SVG(m *statelang.Machine, p Progress) []byte {
 	return []byte(d.b.String())
 }
 
+// drawing holds an SVG image while it is being written.
 type drawing struct {
 	*layout
 	b strings.Builder
@@ -77,6 +80,7 @@ type drawing struct {
 
 func quote(s string) string { return `"` + html.EscapeString(s) + `"` }
 
+// drawHeader draws the name of the state machine and, below it, the id and the statuses of the saga.
 func (d *drawing) head(m *statelang.Machine, p Progress) {
 	title := m.Name
 	if m.Version != "" {
@@ -102,6 +106,7 @@ func exceptions(classes []string) string {
 	return strings.Join(names, ", ")
 }
 
+// drawNode draws the start dot, or the box of a state in the shape for its type.
 func (d *drawing) node(n *node) {
 	if n.start {
 		fmt.Fprintf(&d.b, "<circle cx=\"%.1f\" cy=\"%.1f\" r=\"7\" fill=\"#1f2933\"/>\n", n.x, n.y)
@@ -116,22 +121,22 @@ func (d *drawing) node(n *node) {
 		class += " " + worst(runs)
 		note = progress(runs)
 	} else if d.known && s.IsTask() && s.Type != statelang.ScriptTask {
-		class += " never"
+		class += " never" // The task has not run.
 	}
 	fmt.Fprintf(&d.b, `<g><title>%s</title>`, html.EscapeString(tooltip(s, d.runs[s.Name])))
 	switch s.Type {
-	case statelang.Choice:
+	case statelang.Choice: // a diamond
 		fmt.Fprintf(&d.b, `<path class=%s d="M%.1f %.1fL%.1f %.1fL%.1f %.1fL%.1f %.1fz"/>`, quote(class),
 			n.x, n.y-n.h/2, n.x+n.w/2, n.y, n.x, n.y+n.h/2, n.x-n.w/2, n.y)
-	case statelang.Succeed, statelang.Fail:
+	case statelang.Succeed, statelang.Fail: // a box with round ends
 		fmt.Fprintf(&d.b, `<rect class=%s x="%.1f" y="%.1f" width="%.1f" height="%.1f" rx="%.1f"/>`, quote(class), n.x-n.w/2, n.y-n.h/2, n.w, n.h, n.h/2)
-	case statelang.SubStateMachine:
+	case statelang.SubStateMachine: // a box with double lines at its sides
 		fmt.Fprintf(&d.b, `<rect class=%s x="%.1f" y="%.1f" width="%.1f" height="%.1f"/>`, quote(class), n.x-n.w/2, n.y-n.h/2, n.w, n.h)
 		fmt.Fprintf(&d.b, `<path class="edge" d="M%.1f %.1fv%.1fM%.1f %.1fv%.1f"/>`, n.x-n.w/2+7, n.y-n.h/2, n.h, n.x+n.w/2-7, n.y-n.h/2, n.h)
-	case statelang.CompensationTrigger:
+	case statelang.CompensationTrigger: // a hexagon
 		fmt.Fprintf(&d.b, `<path class=%s d="M%.1f %.1fh%.1fl14 %.1fl-14 %.1fh-%.1fl-14 -%.1fz"/>`, quote(class),
 			n.x-n.w/2+14, n.y-n.h/2, n.w-28, n.h/2, n.h/2, n.w-28, n.h/2)
-	default:
+	default: // a box with rounded corners
 		fmt.Fprintf(&d.b, `<rect class=%s x="%.1f" y="%.1f" width="%.1f" height="%.1f" rx="7"/>`, quote(class), n.x-n.w/2, n.y-n.h/2, n.w, n.h)
 	}
 	if note == "" {
@@ -202,7 +207,7 @@ func worst(runs []*machine.Row) string {
 	return string(machine.Succeeded)
 }
 
-// progress summarizes the runs of a state, as in "SU ×2, undone SU". The summary replaces the text from detail.
+// summarizeRuns summarizes the runs of a state, as in "SU ×2, undone SU". The summary replaces the text from subtitle.
 func progress(runs []*machine.Row) string {
 	text := worst(runs)
 	if len(runs) > 1 {
@@ -218,8 +223,8 @@ func progress(runs []*machine.Row) string {
 	return text
 }
 
-// edge draws an edge. backs is the number of back edges so far, which gives each back edge a separate lane at the right
-// side.
+// drawEdge draws an edge. backEdges is the number of back edges so far, which gives each back edge a separate lane at
+// the right side.
 func (d *drawing) edge(e *edge, backs int) {
 	class := "edge"
 	switch e.kind {
@@ -231,6 +236,7 @@ func (d *drawing) edge(e *edge, backs int) {
 	d.b.WriteString(`<path class=` + quote(class) + ` marker-end="url(#a)" d="`)
 	switch {
 	case e.kind == "undo" && e.from.layer == e.to.layer:
+		// Draw a horizontal line between the sides of the two boxes that face each other.
 		side := 1.0
 		if e.to.x < e.from.x {
 			side = -1

@@ -116,8 +116,8 @@ func wrong(err error) error {
 	return &saga.Exception{Class: "java.lang.IllegalArgumentException", Message: err.Error(), Cause: err}
 }
 
-// callProto calls a method that has a descriptor. text is the request as JSON. If text does not match the request type,
-// fallback from withTexts is tried instead.
+// callProto calls a method that has a descriptor. requestJSON is the request. If it does not match the request type,
+// fallback, which comes from requestWithTexts, is tried instead.
 func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, m protoreflect.MethodDescriptor, text, fallback []byte) (any, error) {
 	in := dynamicpb.NewMessage(m.Input())
 	out := dynamicpb.NewMessage(m.Output())
@@ -143,6 +143,7 @@ func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, met
 	return withNumbers(v, m.Output()), err
 }
 
+// callJSON calls a method that has no descriptor, with JSON messages.
 func callJSON(ctx context.Context, c grpc.ClientConnInterface, method string, text []byte) (any, error) {
 	var answer []byte
 	var reached peer.Peer

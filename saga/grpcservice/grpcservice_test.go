@@ -29,7 +29,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// text is a message in JSON, for a service without generated code.
+// text is a JSON message, for a service without generated code.
 type text struct{ json.RawMessage }
 
 type codec struct{}
@@ -41,8 +41,8 @@ func (codec) Unmarshal(data []byte, v any) error {
 	return nil
 }
 
-// serve starts a server with the health service of gRPC, which speaks protobuf, and
-// an echo in JSON.
+// serve starts a server with two services: gRPC's health service, which uses protobuf, and an echo service, which uses
+// JSON.
 func serve(t *testing.T) (address string, seen *metadata.MD) {
 	t.Helper()
 	seen = &metadata.MD{}
@@ -57,7 +57,7 @@ func serve(t *testing.T) (address string, seen *metadata.MD) {
 			if strings.Contains(string(in.RawMessage), "sold out") {
 				return nil, status.Error(codes.FailedPrecondition, "sold out")
 			}
-			if strings.Contains(string(in.RawMessage), "ask the bank") { // which the service cannot reach
+			if strings.Contains(string(in.RawMessage), "ask the bank") { // The service passes on its own failure to dial the bank.
 				return nil, status.Error(codes.Unavailable, "connection error: desc = \"transport: Error while dialing: dial tcp: refused\"")
 			}
 			return &text{json.RawMessage(`{"said":` + string(in.RawMessage) + `}`)}, nil
@@ -127,7 +127,7 @@ func TestCalls(t *testing.T) {
 		{"grpc.health.v1.Health", "Watch", nil, "java.lang.IllegalArgumentException", false, false},
 		{"shop.Nobody", "Say", nil, "gRPC Unavailable", true, false},
 		{"shop.Echo", "Say", "ask the bank", "gRPC Unavailable", false, true},
-		{"shop.Echo", "Say", strings.Repeat("x", 4<<20-5), "io.grpc.StatusRuntimeException", false, true}, // its answer is too long
+		{"shop.Echo", "Say", strings.Repeat("x", 4<<20-5), "io.grpc.StatusRuntimeException", false, true}, // The response is too long.
 		{"shop.Unknown", "Say", nil, "java.lang.IllegalArgumentException", false, false},
 	} {
 		_, e := call(c.service, c.method, c.input)

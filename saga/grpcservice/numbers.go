@@ -33,7 +33,7 @@ func withNumbers(v any, m protoreflect.MessageDescriptor) any {
 			}
 		case map[string]any:
 			if !field.IsMap() {
-				valueOf(item, field)
+				valueOf(item, field) // The item is a nested message, which is converted in place.
 				continue
 			}
 			for key := range item {

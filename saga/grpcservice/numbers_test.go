@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// orders is a service whose method answers with what it was asked.
+// orders describes a service whose method returns its request as the response.
 const orders = `
 name: "orders.proto" package: "shop.v1" syntax: "proto3" dependency: "google/protobuf/wrappers.proto"
 message_type {
@@ -38,7 +38,7 @@ message_type {
 }
 service { name: "Orders" method { name: "Echo" input_type: ".shop.v1.Order" output_type: ".shop.v1.Order" } }`
 
-// octets hands messages on as they are.
+// octets is a gRPC codec that passes the bytes of messages through unchanged.
 type octets struct{}
 
 func (octets) Name() string                  { return "proto" }
@@ -72,7 +72,8 @@ func echoingOrders(t *testing.T) *grpcservice.Invoker {
 	return i
 }
 
-// TestIntegersOf64Bits: they are numbers with every digit, wherever in a message.
+// TestIntegersOf64Bits checks that 64-bit integers come back as numbers with all their digits, wherever they are in a
+// message.
 func TestIntegersOf64Bits(t *testing.T) {
 	i := echoingOrders(t)
 	const big = 1694991816469950466

@@ -27,6 +27,7 @@ const (
 	Signal Kind = "Signal"
 )
 
+// kindNames holds the names of the kinds for error messages.
 var words = map[Kind]string{Step: "step", Child: "saga", Timer: "timer", Wait: "wait for signal"}
 
 // Place identifies an action of a saga's function.
@@ -124,6 +125,7 @@ func Value(r *machine.Row) string {
 // Ended returns the time at which a row finished, as End has stored it in the row's output.
 func Ended(r *machine.Row) time.Time { return time.UnixMilli(number(r, outTime)).UTC() }
 
+// outputInt returns the integer that End has stored in a row's output under the given key, or 0.
 func number(r *machine.Row, key string) int64 {
 	out, _ := r.Output.(map[string]any)
 	n, _ := out[key].(int64)
@@ -320,7 +322,7 @@ func (h *History) Uncovered() (waits []*machine.Row) {
 	for _, r := range slices.Backward(h.rows) {
 		switch {
 		case r.IsCompensation():
-		case r.ForUpdate && r.Status != machine.Failed:
+		case r.ForUpdate && r.Status != machine.Failed: // ForUpdate marks a step that has an undo.
 			later = append(later, r)
 		case Kind(r.Type) == Wait && r.Status == machine.Succeeded:
 			covers := func(step *machine.Row) bool {
@@ -341,7 +343,7 @@ func parallel(a, b string) bool {
 	second := strings.Split(b, ".")
 	for n := range min(len(first), len(second)) {
 		if first[n] != second[n] {
-			return n%2 == 1
+			return n%2 == 1 // The parts with an odd index are the numbers of branches.
 		}
 	}
 	return false

@@ -17,8 +17,8 @@ func row(h *history.History, path string, kind history.Kind, status machine.Stat
 	return r
 }
 
-// TestOrderIsNotThatOfTheClock: results come in the order of their events, though
-// the clock was put back, and rows are read in any order.
+// TestOrderIsNotThatOfTheClock checks that results are delivered in the order of their sequence numbers, even if the
+// clock was set back and the rows are read in a different order.
 func TestOrderIsNotThatOfTheClock(t *testing.T) {
 	w := history.New(nil)
 	a := row(w, "1.1.1", history.Step, machine.Succeeded)
@@ -43,8 +43,8 @@ func TestOrderIsNotThatOfTheClock(t *testing.T) {
 	assert.Equal(t, []*machine.Row{b, a}, h.ToUndo(), "the reverse order of their begins")
 }
 
-// TestNothingNewBeforeTheLogIsDone: a replay that does something new while the log
-// has more is one of changed code, wherever the log goes on.
+// TestNothingNewBeforeTheLogIsDone checks that a replay reports changed code if the function performs a new action
+// while the log still has actions, even if those are in another branch.
 func TestNothingNewBeforeTheLogIsDone(t *testing.T) {
 	w := history.New(nil)
 	a := row(w, "1.1.1", history.Step, machine.Succeeded)

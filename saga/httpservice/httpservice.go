@@ -118,6 +118,8 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 		return nil, err // The engine classifies it by the network error that it wraps.
 	}
 	defer func() { _ = response.Body.Close() }()
+
+	// Read one byte more than the limit, to detect a body that is too long.
 	body, err := io.ReadAll(io.LimitReader(response.Body, i.cfg.MaxBody+1))
 	switch {
 	case response.StatusCode/100 != 2: // An error status counts even if the body is too long or was cut off.
@@ -128,6 +130,7 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 		return nil, fmt.Errorf("%s %s: an answer of more than %d bytes", request.Method, request.URL, i.cfg.MaxBody)
 	}
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/") {
+		// Keep the body as the text view of the result, so that the body 0 equals both 0 and '0' in an expression.
 		fromtext.FromContext(ctx).SetResult(string(decode(response, body)))
 	}
 	return result(response, body)
@@ -146,6 +149,7 @@ func checkRedirect(r *http.Request, via []*http.Request) error {
 	return nil
 }
 
+// newRequest builds the HTTP request for a call, by the rules in the comment of Invoker.
 func (i *Invoker) request(ctx context.Context, r saga.Request) (*http.Request, error) {
 	base := r.Service
 	if known, ok := i.cfg.Services[r.Service]; ok {

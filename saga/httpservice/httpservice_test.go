@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// shop answers in all ways.
+// shop is a test service that sends a different kind of response for each path.
 func shop(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	switch r.URL.Path {
@@ -33,7 +33,7 @@ func shop(w http.ResponseWriter, r *http.Request) {
 	case "/shop/sniffed":
 		w.Header().Set("Content-Type", "text/plain")
 		_, _ = w.Write([]byte(` {"ok": 2}`))
-	case "/shop/number": // what fmt.Fprint(w, n) makes
+	case "/shop/number": // This is the response that fmt.Fprint(w, n) produces.
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte("1694991816469950466\n"))
 	case "/shop/unnamed":
@@ -56,10 +56,10 @@ func shop(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusGatewayTimeout)
 	case "/shop/missing":
 		w.WriteHeader(http.StatusNotFound)
-	case "/shop/trace": // a page with a stack trace
+	case "/shop/trace": // The body is a page with a stack trace.
 		w.WriteHeader(http.StatusConflict)
 		_, _ = w.Write(bytes.Repeat([]byte("at com.example.Shop"), 200))
-	case "/shop/login": // the page that this leads to is no sign that the work is done
+	case "/shop/login": // The target of this redirect does not prove that the work is done.
 		http.Redirect(w, r, "text", http.StatusFound)
 	case "/shop/result":
 		http.Redirect(w, r, "text", http.StatusSeeOther)
@@ -151,14 +151,15 @@ func TestCalls(t *testing.T) {
 	assert.ErrorContains(t, err, "more than 1000 bytes")
 }
 
-// A service that ends while it is at work may have done it, also if the repetition that net/http makes by itself reaches nobody.
+// A service that dies while it handles a request may have done its work. The outcome stays unknown even if net/http
+// repeats the request by itself, and that second attempt cannot connect.
 func TestARequestThatWasSentIsInDoubt(t *testing.T) {
 	for _, away := range []error{syscall.ECONNREFUSED, context.DeadlineExceeded} {
 		t.Run(away.Error(), func(t *testing.T) {
 			var calls atomic.Int64
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				if calls.Add(1) == 1 {
-					return // the connection stays for the next call
+					return // The connection stays open for the next call.
 				}
 				conn, _, err := w.(http.Hijacker).Hijack()
 				if assert.NoError(t, err) {

@@ -64,6 +64,7 @@ func ownNames(f *machine.Failure, frames []any) {
 			f.Also = append(f.Also, name)
 			continue
 		}
+		// The first frame holds the main class. Its line number is Network + 1, plus expiredLine if Expired is set.
 		f.Class = name
 		f.Also = nil
 		f.Expired = line > expiredLine
@@ -77,7 +78,7 @@ type javaObject struct {
 	fields map[string]any
 }
 
-// javaDescription is a class descriptor of Java's serialization protocol. above is the descriptor of the superclass.
+// classDescriptor is a class descriptor of Java's serialization protocol. super is the descriptor of the superclass.
 type javaDescription struct {
 	name   string
 	flags  byte
@@ -85,6 +86,7 @@ type javaDescription struct {
 	above  *javaDescription
 }
 
+// javaField describes a field of a class. typeCode is its Java type code, such as 'I' for int or 'L' for an object.
 type javaField struct {
 	kind byte
 	name string
@@ -104,6 +106,7 @@ type javaReader struct {
 // maxJavaDepth limits the nesting of objects and the depth of a class hierarchy.
 const maxJavaDepth = 200
 
+// fail records an error, unless an earlier error is already recorded.
 func (r *javaReader) fail(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf(format, args...)
@@ -127,6 +130,7 @@ func (r *javaReader) u16() uint64 { return uint64(binary.BigEndian.Uint16(r.take
 func (r *javaReader) u32() uint64 { return uint64(binary.BigEndian.Uint32(r.take(4))) }
 func (r *javaReader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
+// utf reads a string that is preceded by its length in two bytes.
 func (r *javaReader) utf() string { return fromModifiedUTF8(r.take(r.u16())) }
 
 // assignHandle registers v under the next handle, and returns its index in handles.
@@ -135,7 +139,7 @@ func (r *javaReader) assignHandle(v any) int {
 	return len(r.handles) - 1
 }
 
-// content reads a value: nil, string, []any, *javaObject or *javaDescription.
+// content reads a value: nil, string, []any, *javaObject or *classDescriptor.
 func (r *javaReader) content(depth int) any {
 	if depth > maxJavaDepth {
 		r.fail("nested more than %d deep", maxJavaDepth)
@@ -190,9 +194,10 @@ func (r *javaReader) class(depth int) *javaDescription {
 	return c
 }
 
+// newClassDescriptor reads the body of a class descriptor, after its type code.
 func (r *javaReader) description(depth int) *javaDescription {
 	c := &javaDescription{name: r.utf()}
-	r.take(8)
+	r.take(8) // the serialVersionUID
 	r.assignHandle(c)
 	c.flags = r.u8()
 	for n := r.u16(); n > 0 && r.err == nil; n-- {
@@ -230,6 +235,7 @@ func (r *javaReader) annotation(depth int) {
 	}
 }
 
+// object reads the body of an object: its class, and the values of its fields.
 func (r *javaReader) object(depth int) any {
 	o := &javaObject{class: r.class(depth), fields: map[string]any{}}
 	r.assignHandle(o)
@@ -257,6 +263,7 @@ func (r *javaReader) object(depth int) any {
 	return o
 }
 
+// array reads the body of an array: its class, its length and its elements.
 func (r *javaReader) array(depth int) any {
 	c := r.class(depth)
 	at := r.assignHandle(nil)
@@ -272,7 +279,7 @@ func (r *javaReader) array(depth int) any {
 	return list
 }
 
-// value reads an object's field or an array's element. kind is its Java type code, such as 'I' for int.
+// value reads an object's field or an array's element. typeCode is its Java type code, such as 'I' for int.
 func (r *javaReader) value(kind byte, depth int) any {
 	switch kind {
 	case 'B':
@@ -301,7 +308,7 @@ func fromModifiedUTF8(b []byte) string {
 	var out []rune
 	for len(b) > 0 {
 		switch {
-		case b[0] < 0x80:
+		case b[0] < 0x80: // one byte: 0xxxxxxx
 			out = append(out, rune(b[0]))
 			b = b[1:]
 		case b[0]>>5 == 0x6 && len(b) >= 2:

@@ -17,10 +17,11 @@ const (
 	scSerializable, scWriteMethod              = 0x02, 0x03
 )
 
-// nameFrame and nameFile are the method name and file name that mark a stack frame as written by Encode. The declaring
-// class of that frame is one of the Failure's class names.
+// markerMethod and markerFile are the method name and file name that mark a stack frame as written by Encode. The
+// declaring class of that frame is one of the Failure's class names.
 const nameFrame, nameFile = "isA", "qiao"
 
+// javaWriter builds a stream in Java's serialization format.
 type javaWriter struct{ b []byte }
 
 func (w *javaWriter) bytes(bs ...byte) { w.b = append(w.b, bs...) }
@@ -29,6 +30,7 @@ func (w *javaWriter) u32(n int)        { w.b = binary.BigEndian.AppendUint32(w.b
 func (w *javaWriter) u64(n uint64)     { w.b = binary.BigEndian.AppendUint64(w.b, n) }
 func (w *javaWriter) utf(s string)     { w.u16(len(s)); w.b = append(w.b, s...) }
 
+// stringObject writes a java.lang.String object.
 func (w *javaWriter) text(s string) {
 	s = toModifiedUTF8(s)
 	if len(s) > 0xffff {
@@ -82,6 +84,7 @@ func (w *javaWriter) class(name string, version uint64, flags byte, fields ...st
 	w.bytes(tcEndBlock)
 }
 
+// javaStringType is the type name of java.lang.String in a class descriptor.
 const javaText = "Ljava/lang/String;"
 
 // Encode serializes f as a java.lang.RuntimeException, or returns nil if f is nil. Each class name of f becomes a stack
@@ -126,6 +129,7 @@ func (w *javaWriter) head() {
 	w.bytes(tcNull, tcNull) // no superclass, and no cause
 }
 
+// arrayHead writes the start of the stack trace, an array of n frames.
 func (w *javaWriter) arrayHead(n int) {
 	w.bytes(tcArray)
 	w.class("[Ljava.lang.StackTraceElement;", 0x02462a3c3cfd2239, scSerializable)

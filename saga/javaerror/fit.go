@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// When Fit shortens a Failure, it keeps at most maxNames names in Also, and at most maxName bytes of each class name.
+// When Fit shortens a Failure, it keeps at most maxNames names in Also, and at most maxNameBytes bytes of each class
+// name.
 const maxNames, maxName = 20, 500
 
 // Fit returns a copy of f that Encode writes in at most limit bytes, and that Decode restores unchanged. It replaces
@@ -19,7 +20,9 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 	}
 	own := *f
 	own.Message = valid(f.Message)
-	// Upper bounds in bytes: for the header, for a frame's overhead, and for one byte of text in Java's modified UTF-8.
+
+	// Estimate the size first, so that a short Failure need not be encoded. The constants are upper bounds in bytes:
+	// for the header, for a frame's overhead, and for one byte of text in Java's modified UTF-8.
 	const head, frame, widest = 1000, 100, 3
 	size := head + widest*(len(f.Message)+len(f.Class))
 	for _, name := range f.Also {
@@ -28,6 +31,7 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 	if size <= limit || len(Encode(&own)) <= limit {
 		return &own
 	}
+
 	own.Class = clip.Bytes(f.Class, maxName)
 	own.Also = nil
 	for _, name := range f.Also[:min(len(f.Also), maxNames)] {

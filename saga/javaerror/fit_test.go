@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// TestFit: a shortened error is as long as it may be at most, comes back from the log as
-// it was given, and keeps its first name.
+// TestFit checks that a shortened error does not exceed the limit, is decoded from the log unchanged, and keeps the
+// start of its class name.
 func TestFit(t *testing.T) {
 	const limit = 10_000
 	for name, f := range map[string]*machine.Failure{

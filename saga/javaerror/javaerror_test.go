@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// TestErrorsAndJava: Java reads the errors that are written here as exceptions, and
-// those that Java writes are read here.
+// TestErrorsAndJava checks that Java reads the output of Encode as an exception, and that Decode reads the exceptions
+// that Java writes.
 func TestErrorsAndJava(t *testing.T) {
 	testenv.NeedJava(t)
 	dir := t.TempDir()

@@ -11,13 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// paying is an execution of a machine whose payments have numbers of their own, by which they are taken back.
+// paymentFixture runs a machine in which each payment gets a generated number, its business key. A refund identifies
+// the payment by that number.
 type paying struct {
 	t  *testing.T
 	x  *machine.Execution
 	p  *machine.Program
 	of machine.Settings
-	// rows and numbers count what was given out.
+	// rows and numbers count the row ids and the payment numbers that have been generated.
 	rows, numbers int
 }
 
@@ -32,7 +33,8 @@ func newPaying(t *testing.T, states string) *paying {
 	return w
 }
 
-// call takes the first call of a step, and returns its first argument.
+// call checks that all calls of a step belong to the named state, and assigns ids to their new rows. It returns the
+// first call and that call's first argument.
 func (w *paying) call(step machine.Step, name string) (c machine.Call, number any) {
 	require.NotEmpty(w.t, step.Calls)
 	for _, c := range step.Calls {
@@ -62,7 +64,7 @@ const (
 		"Input": ["$.[Pay_business_key_]", "$.[receipt]"]}`
 )
 
-// TestEachPaymentIsRefunded, also if the machine has come to its state several times.
+// Every payment is refunded under its own number, even if the machine has entered the paying state several times.
 func TestEachPaymentIsRefunded(t *testing.T) {
 	for name, states := range map[string]string{
 		"a circle": payment + `"Next": "More"}, "More": {"Type": "Choice", "Choices": [{"Expression": "[receipt] != 'of no2'", "Next": "Pay"}], "Default": "Undo"},
@@ -91,8 +93,8 @@ func TestEachPaymentIsRefunded(t *testing.T) {
 	}
 }
 
-// TestWhatMayBePaidKeepsItsNumber when it is paid again, as the service knows it by that. It is refunded by the number that counted, and
-// refunded under one number, too.
+// A payment that may have taken effect keeps its number when it is retried, because the service detects duplicates by
+// that number. The refund refers to the number of the last attempt. All attempts of the refund also share one number.
 func TestWhatMayBePaidKeepsItsNumber(t *testing.T) {
 	const twice = `"Refund": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "refund",
 		"Input": ["$Sequence.REFUND|SIMPLE", {"of": "$.[Pay_business_key_]"}]}`
@@ -120,7 +122,7 @@ func TestWhatMayBePaidKeepsItsNumber(t *testing.T) {
 				refund, number := w.call(w.x.Resume(time.Now()), "Refund")
 				require.Equal(t, back, number)
 				require.Equal(t, map[string]any{"of": again.number}, refund.Input[1])
-				w.answer(refund, away) // which does not say that the first call did nothing
+				w.answer(refund, away) // This attempt was not sent, but the first attempt may still have done its work.
 				w.reload()
 				step, err = w.x.Compensate(time.Now(), nil)
 				require.NoError(t, err)
@@ -131,7 +133,8 @@ func TestWhatMayBePaidKeepsItsNumber(t *testing.T) {
 	}
 }
 
-// TestAMachineInsideKeepsItsNumber when a crash has interrupted it: it is the business key of the instance that goes on.
+// A nested machine that a crash has interrupted keeps its number, because the number is the business key of the nested
+// instance that is resumed.
 func TestAMachineInsideKeepsItsNumber(t *testing.T) {
 	w := newPaying(t, `"Pay": {"Type": "SubStateMachine", "StateMachineName": "pay", "CompensateState": "Refund", "Input": ["$Sequence.PAY|SIMPLE"],
 		"Next": "Undo"}, "Undo": {"Type": "CompensationTrigger"}, `+refund)
@@ -144,7 +147,8 @@ func TestAMachineInsideKeepsItsNumber(t *testing.T) {
 	require.Equal(t, first, number)
 }
 
-// TestARefundOfAnElementInDoubt gets the saga's variables, also one that the payment would have replaced by its output.
+// The refund of a loop element with an unknown outcome gets the saga's variables. That includes a variable that the
+// payment's output would have replaced.
 func TestARefundOfAnElementInDoubt(t *testing.T) {
 	w := newPaying(t, payment+`"Loop": {"Collection": "$.[items]"}, "Catch": [{"Exceptions": ["Late"], "Next": "Undo"}]},
 		"Undo": {"Type": "CompensationTrigger"}, `+refund)
@@ -154,8 +158,8 @@ func TestARefundOfAnElementInDoubt(t *testing.T) {
 	require.Equal(t, []any{"no1", "of the order"}, back.Input)
 }
 
-// TestTheNumbersOfALoop: an element in doubt keeps its number after a crash, and in another visit of the loop. Another item in its place
-// is another payment, and both are refunded.
+// A loop element with an unknown outcome keeps its number after a crash, and in a later visit of the loop. If the later
+// visit has a different item at that index, it is a separate payment, and both payments are refunded.
 func TestTheNumbersOfALoop(t *testing.T) {
 	for item, refunds := range map[string][]string{"a": {"no1"}, "z": {"no2", "no1"}} {
 		w := newPaying(t, payment+`"Loop": {"Collection": "$.[items]"}, "Catch": [{"Exceptions": ["Late"], "Next": "Choose"}], "Next": "Undo"},

@@ -24,7 +24,7 @@ type state struct {
 	output  []output
 	status  []rule // the Status rules, in the order in which they are tried
 	written []rule // the same rules, in the order of the definition
-	// arms are the alternatives of a Choice.
+	// choices are the alternatives of a Choice.
 	arms []arm
 	// items and condition are the Collection and the CompletionCondition of a Loop.
 	items     value
@@ -43,6 +43,7 @@ type rule struct {
 	status Status
 }
 
+// choiceBranch is one alternative of a Choice state. If the condition holds, the machine continues with the state next.
 type arm struct {
 	when *expression.Expression
 	next string
@@ -62,11 +63,13 @@ func Compile(m *statelang.Machine) (*Program, error) {
 	return p, nil
 }
 
+// compiler parses the expressions of one machine. It collects all problems instead of stopping at the first.
 type compiler struct {
 	machine  *statelang.Machine
 	problems []statelang.Problem
 }
 
+// expression parses text. If that fails, it records a problem at path, the expression's location in the definition.
 func (c *compiler) expression(path, text string) *expression.Expression {
 	e, err := expression.Parse(text)
 	if err != nil {
@@ -75,6 +78,7 @@ func (c *compiler) expression(path, text string) *expression.Expression {
 	return e
 }
 
+// state parses all expressions of a state.
 func (c *compiler) state(s *statelang.State) *state {
 	compiled := &state{State: s}
 	for i, v := range s.Input {
@@ -115,6 +119,7 @@ const Groovy = "groovy"
 // expressions always draw their ids in the same order.
 type value any
 
+// value compiles a JSON value. Every string that begins with "$" is parsed as an expression.
 func (c *compiler) value(path string, v any) value {
 	switch v := v.(type) {
 	case string:

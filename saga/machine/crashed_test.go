@@ -13,21 +13,22 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// service begins the definition of a state that calls a service.
+// service holds the JSON fields that all test states which call a service have in common.
 const service = `"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m"`
 
-// crashing drives executions of one instance, whose first state is A, and keeps their log.
+// crashFixture drives the executions of one instance, whose first state is A, and keeps their log.
 type crashing struct {
 	*machine.Execution
 	t       *testing.T
 	program *machine.Program
 	log     *sagalog.Memory
-	// answers are the results of calls; the others have none.
+	// answers holds the result for each call, by state and input, such as "A[b]". Other calls get an empty result.
 	answers map[string]machine.Result
 	rows    int
 }
 
-// crashAt runs a machine until it is to make the call stop, and reloads it from its log.
+// crashAt runs a machine until it is about to make the call named by stop. It then simulates a crash by reloading the
+// machine from its log.
 func crashAt(t *testing.T, stop, states string, answers map[string]machine.Result) *crashing {
 	m, err := statelang.Parse([]byte(`{"Name": "m", "StartState": "A", "States": {` + states + `}}`))
 	require.NoError(t, err)
@@ -47,7 +48,8 @@ func (w *crashing) reload() {
 	require.NoError(w.t, err)
 }
 
-// drive makes calls, the latest first, until the end or the call stop. It returns them as state and input.
+// drive makes the pending calls, the latest first, until the instance ends or the next call is stop. It returns the
+// calls that it has made, each as its state and input.
 func (w *crashing) drive(step machine.Step, stop string) (made []string) {
 	var open []machine.Call
 	for {
@@ -77,7 +79,7 @@ func (w *crashing) drive(step machine.Step, stop string) (made []string) {
 	}
 }
 
-// finish is drive to the end, after an operation that must succeed.
+// finish checks that an operation has succeeded, and drives the instance from the operation's step to the end.
 func (w *crashing) finish(step machine.Step, err error) []string {
 	require.NoError(w.t, err)
 	return w.drive(step, "")
@@ -85,7 +87,7 @@ func (w *crashing) finish(step machine.Step, err error) []string {
 
 const eachItem = `"Input": ["$.[loopElement]"], "Loop": {"Collection": "$.[items]"}`
 
-// No row stands between the two visits of the loop.
+// Recovery must separate two visits of a loop, even if the log has no row of another state between them.
 func TestACrashInTheSecondVisitOfALoop(t *testing.T) {
 	w := crashAt(t, "A[c]", `
 		"A": {`+service+`, `+eachItem+`, "Next": "Which"},
@@ -95,7 +97,8 @@ func TestACrashInTheSecondVisitOfALoop(t *testing.T) {
 	assert.Equal(t, []string{"A[c]", "A[d]", "A[e]"}, w.finish(w.Resume(time.Now()), nil))
 }
 
-// Its second visit repeats the element that has failed in the first. With one row for both runs it would look like a part of the first.
+// The second visit of the loop repeats the element that failed in the first visit. If both runs shared one row,
+// recovery would take the repetition for a part of the first visit.
 func TestACrashInALoopThatIsEnteredAgainAfterAnError(t *testing.T) {
 	answers := map[string]machine.Result{"A[b]": {Failure: &machine.Failure{Class: "Busy"}}, "Page[]": {Output: []any{"c", "d", "e"}}}
 	w := crashAt(t, "A[e]", `
@@ -149,7 +152,8 @@ func TestACrashInASagaThatWentOnAfterItWasUndone(t *testing.T) {
 	assert.Equal(t, []string{"V[]"}, w.finish(w.Compensate(time.Now(), nil)))
 }
 
-// Without a status of its compensation, an outer machine would take it for undone.
+// If a crashed saga cannot be undone, its compensation status must show that. With an empty status, a parent machine
+// would assume that the saga was undone.
 func TestACrashedSagaThatCannotBeUndoneSaysSo(t *testing.T) {
 	w := crashAt(t, "A[]", `"A": {`+service+`, "IsForUpdate": true}`, nil)
 	assert.Empty(t, w.finish(w.Compensate(time.Now(), nil)))
@@ -165,7 +169,8 @@ func TestTheFailedCompensationOfAStateThatIsNotLogged(t *testing.T) {
 	assert.ErrorIs(t, err, machine.ErrDenied)
 }
 
-// Nothing that a Choice reads changes between two such calls.
+// The variables that a Choice reads do not change between two asynchronous calls, so the engine must detect the cycle
+// and fail the saga.
 func TestACycleOfAsynchronousStatesEnds(t *testing.T) {
 	w := crashAt(t, "", `
 		"A": {`+service+`, "IsAsync": true, "Next": "Which"},

@@ -136,6 +136,7 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	if !failed || i.Status != Succeeded {
 		return true
 	}
+	// The runs have succeeded, but the instance has failed. The status is Unknown if any run may have changed data.
 	i.Status = Failed
 	for _, r := range x.Rows {
 		if !r.Superseded && (r.ForUpdate || r.IsCompensation()) {

@@ -1,5 +1,5 @@
-// Package machine defines the types in a saga's log, and decides what a state machine does next. Package saga runs the
-// sagas, and returns three of these types in its results:
+// Package machine defines the types in a saga's log, and decides the next step of a state machine. Package saga runs
+// the sagas, and returns three of these types in its results:
 //
 //   - [Status] is the outcome of a saga, of its compensation or of one state.
 //   - [Failure] is the error that ended a saga or a state.

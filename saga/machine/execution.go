@@ -27,9 +27,9 @@ type Settings struct {
 	FiniteOnly bool
 }
 
-// after returns t, moved forward if necessary so that it sorts after before when both are stored as local times. If t
-// is not later than before, it becomes before plus one millisecond. If the clocks were set back in between, as at the
-// end of daylight saving time, and t would then sort first, the repeated hour is added too.
+// orderedAfter returns t, moved forward if necessary so that it sorts after previous when both are stored as local
+// times. If t is not later than previous, it becomes previous plus one millisecond. If the clocks were set back in
+// between, as at the end of daylight saving time, and t would then sort first, the repeated hour is added too.
 func (s *Settings) after(before, t time.Time) time.Time {
 	if !t.After(before) {
 		t = before.Add(time.Millisecond)
@@ -105,8 +105,9 @@ type Execution struct {
 	// snapshot is set once the variables can no longer be rebuilt from the rows alone. From then on, batches carry a
 	// snapshot of the variables.
 	snapshot bool
-	// saved holds the variables of the last snapshot. deferred is set if the current step needs no new snapshot.
-	saved    map[string]any
+	// savedVars holds the variables of the last snapshot.
+	saved map[string]any
+	// snapshotDeferred is set if the current step needs no new snapshot.
 	deferred bool
 	// cameFromFail is set if the execution has reached a Fail state.
 	cameFromFail bool
@@ -143,6 +144,7 @@ func newExecution(p *Program, s Settings, inst *Instance) *Execution {
 	return &Execution{Instance: inst, program: p, settings: s, tasks: map[*Row]*task{}, retried: map[string]*Row{}}
 }
 
+// withoutNull returns a copy of m without its nil values.
 func withoutNull(m map[string]any) map[string]any {
 	own := make(map[string]any, len(m))
 	for key, v := range m {
@@ -324,8 +326,8 @@ func (x *Execution) end() {
 	})
 }
 
-// fail ends the instance with the error f, once the asynchronous calls have returned. If thrown is set, f is a fault of
-// the machine, and is also returned in Step.Fault.
+// fail ends the instance with the error f, once the asynchronous calls have returned. If isFault is set, f is a fault
+// of the machine, and is also returned in Step.Fault.
 func (x *Execution) fail(f *Failure, thrown bool) {
 	if x.ending() {
 		return

@@ -7,8 +7,8 @@ type rowIndex struct {
 	lastByName map[string]*Row
 	// compensations maps the id of a run to its compensations, in the order of their start.
 	compensations map[string][]*Row
-	// identified is the number of rows that were added to byID, and seen the number that were added to the other maps.
-	// They can differ because a new row gets its id only after its step was returned.
+	// rowsWithID is the number of rows that were added to byID, and rowsSeen the number that were added to the other
+	// maps. They can differ because a new row gets its id only after its step was returned.
 	identified, seen int
 }
 

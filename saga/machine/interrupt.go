@@ -48,6 +48,8 @@ func (x *Execution) withdraw(step Step) {
 		return unlogged || slices.Contains(step.Batch.Begun, r)
 	})
 	x.index = nil
+
+	// A row that only a withdrawn run has repeated counts again, so compute Superseded from the remaining rows.
 	for _, r := range x.Rows {
 		r.Superseded = false
 	}
@@ -56,6 +58,7 @@ func (x *Execution) withdraw(step Step) {
 			before.Superseded = true
 		}
 	}
+
 	x.detachCalls()
 	x.whenIdle = nil
 	x.undo = nil

@@ -147,6 +147,7 @@ func (b *Batch) In(log *Log) bool {
 	if log == nil {
 		return false
 	}
+	// findRow returns an empty Row if the log has no row with the id.
 	row := func(id string) *Row {
 		for _, r := range log.Rows {
 			if r.ID == id {

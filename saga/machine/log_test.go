@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// TestIsABatchInTheLog: whatever kind of change it makes, and also if another engine
-// has taken the instance up since.
+// Batch.In finds out whether a batch was written. It must work for every kind of change, and also if another engine has
+// since taken over the instance.
 func TestIsABatchInTheLog(t *testing.T) {
 	before := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	instance := func(updated time.Time, live bool) *machine.Instance {
@@ -33,7 +33,8 @@ func TestIsABatchInTheLog(t *testing.T) {
 		"done":    {batch: machine.Batch{Guard: mine, Done: []*machine.Row{ended}}, in: log(mine, ended), out: log(mine, open)},
 		"again":   {batch: machine.Batch{Guard: mine, Again: []*machine.Row{open}}, in: log(mine, open), out: log(mine, ended)},
 		"finish":  {batch: machine.Batch{Finish: instance(before, false)}, in: log(instance(before, false)), out: log(mine)},
-		// Runs that repeat or undo another have ids that any engine would give them.
+		// The ids of retries and compensations are derived from the original row's id, so another engine generates the
+		// same ids.
 		"a run of another engine":   {batch: machine.Batch{Guard: mine, Begun: []*machine.Row{open}}, in: log(mine, open), out: log(other, open)},
 		"the end of another engine": {batch: machine.Batch{Finish: instance(before, false)}, in: log(instance(before, false)), out: log(other)},
 	} {

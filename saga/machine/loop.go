@@ -24,7 +24,8 @@ type loop struct {
 	// failed is set once a run has failed, and satisfied once the completion condition holds. After either, no element
 	// is taken from queue.
 	failed, satisfied bool
-	runs              map[int]*iteration
+	// runs holds the run of each element that has been attempted, by the element's index.
+	runs map[int]*iteration
 }
 
 // iteration records the run for one element of a loop.
@@ -32,7 +33,7 @@ type iteration struct {
 	// row is nil if the run could not begin.
 	row    *Row
 	failed *Failure
-	// caught is the state to which a Catch routes the run's error, or "".
+	// catchTarget is the state to which a Catch routes the run's error, or "".
 	caught string
 }
 
@@ -90,10 +91,10 @@ func (x *Execution) reloadLoop(l *loop) {
 // visit returns the rows of the machine's latest visit to a state, in the order of their start. A machine may enter a
 // looping state several times, and each visit leaves one row for each element and attempt.
 func (x *Execution) visit(name string) (rows []*Row) {
-	// repeated maps a row's name to the id of the row that it retries. Any other row with that name belongs to an
+	// retriedIDs maps a row's name to the id of the row that it retries. Any other row with that name belongs to an
 	// earlier visit.
 	repeated := map[string]string{}
-	begun := 0 // begun is the number of collected rows, up to the earliest row that is for element 0.
+	begun := 0 // the number of collected rows, up to the earliest row that is for element 0
 	for _, r := range slices.Backward(x.Rows) {
 		of, element := r.State()
 		if s := x.program.states[of]; r.IsCompensation() || element < 0 && s != nil && s.Async {
@@ -200,8 +201,8 @@ func (x *Execution) loopSatisfied() bool {
 	return l.satisfied
 }
 
-// loopReturned records the end of one element's run, and continues the loop. caught is the target of the matching
-// Catch, or "". wrong is a fault of the machine, or nil.
+// loopReturned records the end of one element's run, and continues the loop. catchTarget is the target of the matching
+// Catch, or "". machineFault is a fault of the machine, or nil.
 func (x *Execution) loopReturned(t *task, caught string, wrong *Failure) {
 	l := x.loop
 	l.active--
@@ -247,6 +248,7 @@ func (x *Execution) endLoop() {
 			route = run.caught
 		}
 	}
+
 	x.vars[VarLoopResult] = results
 	x.keepElements(l)
 	x.snapshot = true

@@ -18,19 +18,18 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// world drives executions of one machine: its log, the clock, what services answer.
+// world drives the executions of one machine. It simulates the log, the clock and the services.
 type world struct {
 	t       *rapid.T
 	program *machine.Program
 	log     *sagalog.Memory
 	now     time.Time
 	ids     int
-	// answers are by state and element, always the same: a service that is called
-	// again does the same again.
+	// answers holds the services' responses, by state and loop element. A repeated call gets the same response.
 	answers map[string]string
-	// crash is asked at each step whether the engine dies there.
+	// crash is called at each step, and reports whether the engine crashes there.
 	crash func() bool
-	// calls are the calls in their order; done those whose end is in the log.
+	// calls lists the calls in the order in which they were made. done holds the calls whose results are in the log.
 	calls []string
 	done  map[string]bool
 }
@@ -41,7 +40,7 @@ func settings() machine.Settings {
 	return machine.Settings{NewID: func(string) string { return "id" }}
 }
 
-// play runs the instance to its end, over all crashes.
+// play runs the instance to its end, and recovers it after each crash.
 func (w *world) play(params map[string]any) *machine.Execution {
 	x := machine.New(w.program, settings(), &machine.Instance{ID: "saga", MachineID: "m", StartParams: params})
 	step := x.Begin(w.tick())
@@ -51,7 +50,7 @@ func (w *world) play(params map[string]any) *machine.Execution {
 			return x
 		}
 		log, lost := w.log.Load(context.Background(), "saga")
-		if lost != nil { // it died before it began
+		if lost != nil { // The engine crashed before it had logged the instance.
 			return w.play(params)
 		}
 		log = throughJSON(w.t, log)
@@ -69,7 +68,7 @@ func (w *world) tick() time.Time {
 	return w.now
 }
 
-// throughJSON makes of a log what a database would.
+// throughJSON copies a log by encoding and decoding it as JSON, as storing it in a database would.
 func throughJSON(t *rapid.T, log *machine.Log) *machine.Log {
 	var own machine.Log
 	text, err := json.Marshal(log)
@@ -78,7 +77,7 @@ func throughJSON(t *rapid.T, log *machine.Log) *machine.Log {
 	return &own
 }
 
-// drive carries steps out until the end or a crash. Several calls end in any order.
+// drive carries out steps until the instance ends or the engine crashes. Concurrent calls return in any order.
 func (w *world) drive(x *machine.Execution, step machine.Step) error {
 	var open []machine.Call
 	for {
@@ -113,7 +112,7 @@ func (w *world) drive(x *machine.Execution, step machine.Step) error {
 	}
 }
 
-// runOf names what a row runs: the same for all that repeat it.
+// runOf returns a name for the work that a row does. All attempts of the same work have the same name.
 func runOf(x *machine.Execution, r *machine.Row) string {
 	if r.CompensatedFor != "" {
 		return "the undoing of " + r.CompensatedFor
@@ -135,8 +134,8 @@ func (w *world) answer(c machine.Call) machine.Result {
 	return r
 }
 
-// drawMachine makes a machine: a chain of tasks with loops, choices, catches and
-// compensations, and a trigger with a state after it.
+// drawMachine generates a random machine: a chain of tasks with loops, choices, catches and compensations, and a
+// CompensationTrigger that is followed by another state.
 func drawMachine(t *rapid.T) *machine.Program {
 	n := rapid.IntRange(1, 6).Draw(t, "tasks")
 	var states []string
@@ -157,7 +156,7 @@ func drawMachine(t *rapid.T) *machine.Program {
 		switch form {
 		case 0:
 			s += `, "Loop": {"Parallel": 2, "Collection": "$.[items]"}`
-		case 1: // what is not in the log cannot be undone after a crash
+		case 1: // This state has no compensation, because a run that is not logged cannot be undone after a crash.
 			s += `, "IsPersist": false`
 		case 2:
 			s += `, "IsAsync": true`
@@ -182,9 +181,8 @@ func newWorld(t *rapid.T, p *machine.Program, answers map[string]string, crash f
 	return &world{t: t, program: p, log: sagalog.NewMemory(), now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC), answers: answers, crash: crash, done: map[string]bool{}}
 }
 
-// TestCrashesChangeNothing: with crashes before and after any write, an instance ends
-// as it would have without, has called the same services, and has undone the same.
-// What the log says has ended is not called again (see drive).
+// The engine may crash before and after any write. The instance must still end as it does without crashes, call the
+// same services, and undo the same runs. A call whose result is in the log must not be made again (see drive).
 func TestCrashesChangeNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := drawMachine(t)
@@ -192,7 +190,7 @@ func TestCrashesChangeNothing(t *testing.T) {
 		for _, name := range p.Machine.Order {
 			s := p.Machine.States[name]
 			class := rapid.SampledFrom([]string{"", "", "", "Known", "Other"}).Draw(t, "answer of "+name)
-			if s.Loop != nil { // all elements alike: which fails first is a matter of time
+			if s.Loop != nil { // All elements get the same response, because timing decides which element fails first.
 				for i := range 3 {
 					answers[fmt.Sprintf("%s-loop-%d", name, i)] = class
 				}
@@ -216,14 +214,14 @@ func TestCrashesChangeNothing(t *testing.T) {
 		assert.Equal(t, want.Instance.Compensation, got.Instance.Compensation)
 		assert.Equal(t, want.Instance.Failure, got.Instance.Failure)
 		assert.Equal(t, undone(want), undone(got), "what was undone, in its order")
-		if !anyLoop(p, want) { // the runs of a loop that fails depend on when
+		if !anyLoop(p, want) { // Timing decides which elements of a failing loop are run.
 			assert.Equal(t, distinct(calm.calls), distinct(wild.calls))
 			assert.Equal(t, want.Variables(), got.Variables())
 		}
 	})
 }
 
-// undone lists the states whose runs were undone, without the elements of loops.
+// undoneStates lists the compensation states that have succeeded, each once. It leaves out the rows of loop elements.
 func undone(x *machine.Execution) []string {
 	var names []string
 	for _, r := range x.Rows {
@@ -244,7 +242,7 @@ func anyLoop(p *machine.Program, _ *machine.Execution) bool {
 	return false
 }
 
-// distinct lists the calls without repetitions and rows' numbers, sorted.
+// distinctCalls returns the sorted names of the calls, without duplicates and without row ids.
 func distinct(calls []string) []string {
 	var names []string
 	for _, c := range calls {
@@ -275,8 +273,8 @@ func TestWaitsBetweenAttempts(t *testing.T) {
 	assert.False(t, again, "no rule names it")
 }
 
-// TestASkippedStateStaysSkippedAfterACrash: a crash in the script that follows it leaves no
-// other run in the log.
+// A skipped state must stay skipped after a crash in the script that follows it. Scripts are not logged, so the skipped
+// run is then the last row in the log.
 func TestASkippedStateStaysSkippedAfterACrash(t *testing.T) {
 	m, err := statelang.Parse([]byte(`{"Name": "m", "StartState": "Pay", "States": {
 		"Pay": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m", "Next": "Count"},
@@ -302,7 +300,8 @@ func TestASkippedStateStaysSkippedAfterACrash(t *testing.T) {
 	require.Equal(t, "Count", step.Calls[0].State.Name)
 }
 
-// TestWhatIsUndoneIsNotCalledAgain, though nobody knows how the asynchronous call ended that a crash has interrupted.
+// An asynchronous call that a crash has interrupted has an unknown outcome. Once it has been undone, it must not be
+// made again.
 func TestWhatIsUndoneIsNotCalledAgain(t *testing.T) {
 	m, err := statelang.Parse([]byte(`{"Name": "m", "StartState": "Pay", "States": {
 		"Pay": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "pay", "IsAsync": true, "CompensateState": "Refund", "Next": "Ship"},
@@ -334,7 +333,8 @@ func TestWhatIsUndoneIsNotCalledAgain(t *testing.T) {
 	require.True(t, x.Returned(now, machine.Result{Row: step.Calls[0].Row}).Ended)
 }
 
-// TestWhatWasUndoneIsDoneAnew: a service knows the key of what it has undone, and would do nothing for it.
+// A state that was undone and runs again needs a new idempotency key. The service remembers the old key, and would drop
+// the call as a duplicate.
 func TestWhatWasUndoneIsDoneAnew(t *testing.T) {
 	m, err := statelang.Parse([]byte(`{"Name": "m", "StartState": "Book", "States": {
 		"Book": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "book", "CompensateState": "Cancel", "Next": "Pay"},

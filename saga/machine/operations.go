@@ -29,6 +29,8 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	if i.Status != Failed && i.Status != Unknown && i.Status != Running {
 		return Step{}, fmt.Errorf("forward %s: %w: it is %s", i.ID, ErrDenied, i.Status)
 	}
+
+	// Find the run to retry or skip.
 	last, err := x.lastForward(child)
 	if r := x.lastRun(); skip && r != nil && r.Type == statelang.SubStateMachine && r.Status == Failed {
 		// A failed nested machine can be skipped even if it has undone itself, although lastForward passes over it.
@@ -46,13 +48,15 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	if element >= 0 && last.Status == Succeeded {
 		last = x.unsuccessful(name, last)
 	}
+
 	done := last.Status == Succeeded || s.resolvedManually(last)
 	if !skip && last.Status == Succeeded && x.vars[varUnfinished] == name {
-		done = false
+		done = false // The state is a loop, and some of its elements have not begun. See noteUnfinished.
 	}
 	if done && s.Next == "" && i.Status != Running {
 		return Step{}, ErrDone
 	}
+
 	x.restart(now, Forwarding, params)
 	delete(x.vars, varUnfinished)
 	i.Status = Running

@@ -133,6 +133,7 @@ func (x *Execution) resumeAsyncs() {
 	}
 }
 
+// resumeUndo continues an interrupted compensation with the runs that remain to be undone.
 func (x *Execution) resumeUndo() {
 	rows, f := x.ToCompensate()
 	if f != nil {
@@ -144,6 +145,7 @@ func (x *Execution) resumeUndo() {
 	x.undoNext(nil)
 }
 
+// resumeForward continues after the latest run in the log, or at the start state if the log has no run.
 func (x *Execution) resumeForward() {
 	if r := x.lastRun(); r != nil {
 		x.continueAfter(r)

@@ -63,30 +63,33 @@ func TestStatusKeepsAnOrderThatMayBeMeant(t *testing.T) {
 	assert.Equal(t, Succeeded, statusOfRun(t, stateWithStatus(t, `"true": "SU", "#root.ok": "SU"`), Row{}))
 }
 
-// A step whose status is unknown is compensated, and one that has failed is not.
+// A run that the written order of the Status rules would compensate must still be compensated. That requires the status
+// UN, because a run with the status FA is not compensated.
 func TestStatusKeepsACompensationOfTheWrittenOrder(t *testing.T) {
 	for _, rules := range []string{
 		`"$Exception{java.lang.Throwable}": "UN", "$Exception{Gateway}": "FA"`,
 		`"$Exception{java.lang.Exception}": "UN", "$Exception{Gateway}": "SU"`,
 		`"#root == true": "SU", "true": "UN", "$Exception{Gateway}": "FA"`,
 		`"true": "UN", "$Exception{Gateway}": "FA"`,
-		`"$Exception{java.lang.Throwable}": "FA", "$Exception{Gateway}": "UN"`, // the other order adds one
+		`"$Exception{java.lang.Throwable}": "FA", "$Exception{Gateway}": "UN"`, // Here the reordering adds a compensation.
 	} {
 		assert.Equal(t, Unknown, statusOfRun(t, stateWithStatus(t, rules), Row{Failure: &Failure{Class: "Gateway"}}), rules)
 	}
 	assert.Equal(t, Unknown, statusOfRun(t, stateWithStatus(t, `"#root == true": "SU", "true": "UN", "#root == false": "FA"`), Row{Output: false}))
-	// As written, this state could never succeed.
+	// If its rules were tried in the written order, this state could never succeed.
 	assert.Equal(t, Succeeded, statusOfRun(t, stateWithStatus(t, `"true": "UN", "#root == true": "SU"`), Row{Output: true}))
 }
 
-// Recovery would skip the state's Catch, and go on as if the call had succeeded.
+// A status that the written order of the rules explains must not be taken for an operator's decision. Otherwise
+// recovery would skip the state's Catch, and continue as if the call had succeeded.
 func TestStatusByTheWrittenOrderIsNotAnOperators(t *testing.T) {
 	s := stateWithStatus(t, `"true": "SU", "$Exception{NoMoney}": "FA"`)
 	assert.False(t, s.resolvedManually(&Row{Status: Succeeded, Failure: &Failure{Class: "NoMoney"}}))
 	assert.True(t, s.resolvedManually(&Row{Status: Skipped, Failure: &Failure{Class: "NoMoney"}}))
 }
 
-// By the written order the charge has succeeded and is refunded. Only UN both keeps that refund and stops the saga.
+// In the written order, an earlier rule hides the rule for the failure, so the charge counts as succeeded and would be
+// refunded. Only the status UN both keeps that refund and stops the saga.
 func TestAHiddenFailureIsStillCompensated(t *testing.T) {
 	declined := Row{Failure: &Failure{Class: "X"}}
 	for _, c := range []struct {

@@ -67,6 +67,7 @@ func (x *Execution) launch(t *task) *Failure {
 	x.progressed = true
 	x.tasks[r] = t
 	x.step.Calls = append(x.step.Calls, call)
+	// The runs of a loop and compensations are waited for, even if their state is asynchronous.
 	if s.Type == statelang.ServiceTask && s.Async && x.undo == nil && t.element < 0 {
 		t.async = true
 		x.continueAsync(t)
@@ -202,7 +203,7 @@ func (x *Execution) reused(s *state, r *Row) *Row {
 	return nil
 }
 
-// overridden returns the last of the optional settings that is not nil, or standard if all are nil.
+// effectiveSetting returns the last of the overrides that is not nil, or defaultValue if all are nil.
 func overridden(standard bool, answers ...*bool) bool {
 	for _, a := range answers {
 		if a != nil {
@@ -212,7 +213,7 @@ func overridden(standard bool, answers ...*bool) bool {
 	return standard
 }
 
-// reuse resets the row used for a new attempt, with the input and business key of r.
+// reuseRow resets the row existing for a new attempt, with the input and business key of r.
 func (x *Execution) reuse(s *state, used, r *Row) *Row {
 	used.Status = Running
 	used.Ended = time.Time{}

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// TestALoopEndsAfterItsCalls, also if it cannot go on: another engine would undo what is still under way.
+// A loop that cannot continue must wait for its calls in flight before the saga ends. Otherwise another engine could
+// undo a call that is still running.
 func TestALoopEndsAfterItsCalls(t *testing.T) {
 	for name, condition := range map[string]string{
 		"the next element cannot begin":         "false",

@@ -45,6 +45,8 @@ func (x *Execution) compensate(trigger string) {
 	x.afterAsyncs(func() { x.beginUndo(trigger) })
 }
 
+// beginUndo starts the compensation. It ends the instance instead if there is nothing to undo, or if a run cannot be
+// undone.
 func (x *Execution) beginUndo(trigger string) {
 	i := x.Instance
 	// The instance was interrupted before its end, for example by a crash.
@@ -103,7 +105,7 @@ func (x *Execution) undoNext(done *Row) {
 		x.undoRow(u.current)
 		return
 	}
-	x.undo = nil // The variable that names the trigger stays set until a later run is logged. See record.
+	x.undo = nil // The variable that names the trigger stays set until a later run is logged. See recordRun.
 	next := nothingToRunNext
 	if s := x.program.states[u.trigger]; s != nil {
 		next = s.Next
@@ -111,6 +113,7 @@ func (x *Execution) undoNext(done *Row) {
 	x.next(next)
 }
 
+// undoRow launches the CompensateState of the run r.
 func (x *Execution) undoRow(r *Row) {
 	name, _ := r.State()
 	s := x.program.states[name]
@@ -125,8 +128,8 @@ func (x *Execution) undoRow(r *Row) {
 	}
 }
 
-// varsOf returns the variables on which the compensation of the run r evaluates its input. It starts from a copy of
-// ofSaga, the saga's variables, and adds r's loop element and business key.
+// compensationVars returns the variables on which the compensation of the run r evaluates its input. It starts from a
+// copy of sagaVars, the saga's variables, and adds r's loop element and business key.
 //
 // If r's state has run several times, the result has the outputs of r instead of the outputs of the latest run. The
 // outputs of a loop's elements are never among the saga's variables, so for a loop there are no outputs of another run

@@ -87,6 +87,7 @@ func (l *changeList) requireUnchanged(i *machine.Instance, updated time.Time) {
 	l.require(instanceUnchanged, i.ID, l.s.stamp(updated))
 }
 
+// insertInstance adds a new instance, on the condition that neither its id nor its business key is in use.
 func (l *changeList) insertInstance(i *machine.Instance) {
 	s := l.s
 	key := l.storedKey(i)
@@ -106,7 +107,7 @@ func (l *changeList) encode(v any) any {
 	return null(text)
 }
 
-// params is like encode, but returns NULL for a nil map.
+// encodeParams is like encode, but returns NULL for a nil map.
 func (l *changeList) params(m map[string]any) any {
 	if m == nil {
 		return nil

@@ -151,6 +151,7 @@ func (s *SQL) loadsOfLiveNodes(ctx context.Context) (map[string]int, error) {
 // range [from, to) of the given node's share. Nodes that see the same loads get ranges that do not overlap. For
 // example, with loads of a=300, b=100 and c=200, and 330 sagas, a gets [0, 10), b gets [10, 220) and c gets [220, 330).
 func fairShare(loads map[string]int, node string, sagas int) (from, to int) {
+	// level is the smallest load per node at which the nodes have room for all the sagas.
 	level := sort.Search(loads[node]+sagas, func(level int) bool {
 		room := 0
 		for _, load := range loads {
@@ -158,6 +159,8 @@ func fairShare(loads map[string]int, node string, sagas int) (from, to int) {
 		}
 		return room >= sagas
 	})
+
+	// The nodes take their shares in the order of their names.
 	for other, load := range loads {
 		if other < node {
 			from += max(level-load, 0)

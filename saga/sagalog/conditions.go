@@ -8,7 +8,7 @@ import (
 )
 
 // condition is a precondition of a write: the row with the given key must exist, or must not exist, depending on the
-// kind. A request is written only if all of its conditions hold. The table rules describes each kind.
+// kind. A request is written only if all of its conditions hold. The table conditionRules describes each kind.
 type condition struct {
 	kind conditionKind
 	key  []any
@@ -98,7 +98,7 @@ func (s *SQL) conditionsOf(group []request, epoch int64) []condition {
 //
 // A statement that waits for an instance's lock still reads the other tables from the snapshot taken when it began. It
 // would miss an undo request that the lock's holder has stored in the meantime. There are two safe options:
-//   - With waitForLocks, a separate statement locks the instances before the other conditions are checked. See stages.
+//   - With waitForLocks, a separate statement first locks the instances. See splitIntoStages.
 //   - With skipLocked, one statement checks all conditions and does not wait. A locked instance then fails its
 //     condition, and the group is sent again in stages.
 const (

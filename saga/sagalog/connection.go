@@ -73,9 +73,9 @@ func (c *connection) connect(ctx context.Context) error {
 	return nil
 }
 
-// use connects if necessary, and runs f. It drops the connection if f fails, unless the write was merely refused. If a
-// reused connection fails before any change was sent, the database has probably closed it while it was idle. In that
-// case use runs f again on a new connection.
+// withConnection connects if necessary, and runs f. It drops the connection if f fails, unless the write was merely
+// refused. If a reused connection fails before any change was sent, the database has probably closed it while it was
+// idle. In that case f runs again on a new connection.
 func (c *connection) use(ctx context.Context, f func() error) error {
 	reused := c.conn != nil
 	if err := c.connect(ctx); err != nil {
@@ -244,6 +244,7 @@ func (c *connection) diagnose(ctx context.Context, group []request) (refusals []
 		}
 	}
 	refusals = make([]error, len(group))
+	// At least one query is sent, even without conditions, because it also reads the epoch.
 	for first := true; first || len(all) > 0; first = false {
 		some := all[:min(len(all), maxConditions)]
 		all = all[len(some):]
@@ -303,13 +304,13 @@ func (c *connection) scan(ctx context.Context, st statement, into ...any) error 
 	return prepared.QueryRowContext(ctx, st.args...).Scan(into...)
 }
 
-// runner executes one statement. It is either a *sql.Stmt or an unprepared.
+// statementRunner executes one statement. It is either a *sql.Stmt or an unpreparedStatement.
 type runner interface {
 	ExecContext(ctx context.Context, args ...any) (sql.Result, error)
 	QueryRowContext(ctx context.Context, args ...any) *sql.Row
 }
 
-// unprepared is a runner that passes the SQL text to the driver, which decides whether to prepare it.
+// unpreparedStatement is a statementRunner that passes the SQL text to the driver, which decides whether to prepare it.
 type unprepared struct {
 	conn *sql.Conn
 	text string

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Programs run the script at each start. An index with a new name would be built on their existing tables, and block
-// the writes and heartbeats of all nodes meanwhile.
+// Programs run the script at each start. An index with a new name would therefore be built on their existing tables,
+// which would block the writes and heartbeats of all nodes until it is finished.
 func TestTheScriptsAddNoIndexToExistingTables(t *testing.T) {
 	released := []string{"idx_seata_state_machine_def_name", "idx_seata_state_machine_inst_parent",
 		"idx_seata_state_inst_machine", "idx_qiao_saga_owner_node"}

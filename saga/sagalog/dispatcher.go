@@ -37,7 +37,7 @@ const (
 // own goroutine, and reports back through the channel finished.
 type dispatcher struct {
 	s *SQL
-	// writers is the maximum number of connections that write groups.
+	// writerLimit is the maximum number of connections that write groups.
 	writers int
 	queue   []*entry
 	// idle holds the connections that have no job. The most recently used connection is last.
@@ -52,10 +52,10 @@ type dispatcher struct {
 	// connecting is true while a spare connection is being opened. That connection is already counted in open.
 	connecting bool
 
-	// readSlots is the number of slots of the read semaphore, SQL.reading, that spare connections hold. Because spare
-	// connections use these slots, they do not raise the store's peak number of connections.
+	// readSlots is the number of slots of SQL.readSemaphore that spare connections hold. Because spare connections use
+	// these slots, they do not raise the store's peak number of connections.
 	readSlots int
-	// waits is the last result of countWaits.
+	// lastWaitCount is the last result of countWaits.
 	waits int64
 	// shortUntil is the end of the current shortagePause.
 	shortUntil time.Time
@@ -202,6 +202,8 @@ func (d *dispatcher) established() int {
 	return d.open
 }
 
+// closeSpare closes a connection in the background, and releases a read slot if the remaining spare connections do not
+// need it.
 func (d *dispatcher) closeSpare(c *connection) {
 	d.open--
 	if d.readSlots >= d.open {
@@ -232,7 +234,7 @@ func (d *dispatcher) openSpare(ctx context.Context) {
 		// free server connection.
 		if c.connect(attempt) != nil || c.conn.PingContext(attempt) != nil {
 			c.drop()
-			<-attempt.Done()
+			<-attempt.Done() // Wait for spareTimeout to pass, which delays the next attempt.
 		}
 		return func() { d.connecting = false }
 	})
@@ -288,7 +290,7 @@ func (d *dispatcher) takeGroup(term int64) (group []*entry) {
 			break
 		}
 		switch {
-		case !e.state.CompareAndSwap(queued, sending):
+		case !e.state.CompareAndSwap(queued, sending): // The entry was abandoned, so drop it.
 		case e.term != term:
 			e.done <- d.s.fenced()
 		default:

@@ -47,9 +47,9 @@ const takenOver = 0
 // epochs tracks the epoch of this process's node, including the epochs that may have been stored by a commit with an
 // unknown outcome.
 type epochs struct {
-	// changing serializes the transactions that change the epoch.
+	// changeLock serializes the transactions that change the epoch.
 	changing lock
-	// returning is true if a call of Return has begun and is not known to have committed. It is guarded by changing.
+	// returning is true if a call of Return has begun and is not known to have committed. It is guarded by changeLock.
 	returning bool
 
 	mu sync.Mutex
@@ -136,7 +136,8 @@ func (s *SQL) Return(ctx context.Context) error {
 	return nil
 }
 
-// noteOutcome increments s.doubts if a write has failed with an unknown outcome. awaitPendingCommit uses that count.
+// noteOutcome increments s.unknownWrites if a write has failed with an unknown outcome. settleUnknownWrites uses that
+// count.
 func (s *SQL) noteOutcome(err error) {
 	if errors.Is(err, ErrUnanswered) {
 		s.doubts.Add(1)
@@ -188,7 +189,7 @@ func (s *SQL) announceAdopting(ctx context.Context) error {
 }
 
 // renewEpoch stores a new epoch for this process. It returns ErrFenced if the stored epoch belongs to another process.
-// The caller must hold epochs.changing.
+// The caller must hold epochs.changeLock.
 func (s *SQL) renewEpoch(ctx context.Context) error {
 	return s.beginEpoch(ctx, func(epoch, _ int64) error {
 		if !s.epochs.confirm(epoch) {

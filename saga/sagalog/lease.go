@@ -52,15 +52,16 @@ func (s *SQL) AdoptOnly(able func(ctx context.Context, definition string) bool) 
 	s.canRun.Store(&able)
 }
 
-// expiredNode is another node whose lease has expired. until is the value of its column alive_until.
+// expiredNode is another node whose lease has expired. aliveUntil is the value of its column alive_until.
 type expiredNode struct {
 	node  string
 	until int64
 }
 
-// adopt takes over the sagas of nodes whose lease has expired, and returns the sagas' ids. It first waits half a lease
-// for a late heartbeat, because a node may only have been affected by a database outage or by clock skew. locked names
-// the nodes that could not be taken over because they are frozen in a transaction that locks their row.
+// adoptFromExpiredNodes takes over the sagas of nodes whose lease has expired, and returns the sagas' ids. It first
+// waits half a lease for a late heartbeat, because a node may only have been affected by a database outage or by clock
+// skew. lockedNodes names the nodes that could not be taken over because they are frozen in a transaction that locks
+// their row.
 func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
 	if err := s.checkEpoch(ctx); err != nil {
 		return nil, nil, err
@@ -79,6 +80,7 @@ func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
 	case <-ctx.Done():
 		return nil, nil, context.Cause(ctx)
 	}
+
 	nodes, err := s.expiredNodes(ctx) // Read the nodes again, to avoid locking the row of a node that has renewed its lease.
 	if err != nil {
 		return nil, nil, err
@@ -129,6 +131,7 @@ func (s *SQL) expiredNodes(ctx context.Context) ([]expiredNode, error) {
 		"AND node NOT"+likePlaceholder+" AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = n.node)", time.Now().UnixMilli(), s.cfg.Node)
 }
 
+// readNodes runs a query that selects the columns node and alive_until.
 func (s *SQL) readNodes(ctx context.Context, query string, args ...any) (nodes []expiredNode, err error) {
 	err = s.each(ctx, query, args, func(r *record) error {
 		nodes = append(nodes, expiredNode{r.text("node"), r.number("alive_until")})

@@ -18,7 +18,7 @@ type limits struct {
 	// maxRune is the highest character that is written literally in JSON. Higher characters are written as \u escapes,
 	// which every character set can store and every JSON parser can read.
 	maxRune rune
-	// packet is the maximum total size of one statement's parameters, in bytes.
+	// packetBytes is the maximum total size of one statement's parameters.
 	packet int
 }
 
@@ -31,6 +31,7 @@ var unlimited = limits{maxRune: utf8.MaxRune, packet: math.MaxInt}
 // packetOverhead is the number of bytes in a MySQL packet that are reserved for everything except the parameters.
 const packetOverhead = 4096
 
+// readLimits reads the limits from the database's catalog. SQLite has none.
 func (s *SQL) readLimits(ctx context.Context) (limits, error) {
 	r := unlimited
 	r.columns = map[string]width{}
@@ -59,7 +60,7 @@ func (s *SQL) readMySQLLimits(ctx context.Context, r *limits, tables []string) e
 	for _, table := range tables {
 		schema, name, ok := strings.Cut(table, ".")
 		where := "table_schema = ? AND table_name = ?"
-		if !ok {
+		if !ok { // The name has no schema. Pass it twice, so that both forms of the query take two arguments.
 			schema = table
 			name = table
 			where = "table_schema = DATABASE() AND ? = table_name AND ? = table_name"

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// TestPackets: what is written at once stays below the server's max_allowed_packet,
-// however much waits, and a value that alone is above it is refused.
+// Each statement must stay below the server's max_allowed_packet, however many changes are waiting. A single value that
+// exceeds the limit is refused.
 func TestPackets(t *testing.T) {
 	db, err := sql.Open("sqlite", testenv.SQLite(t))
 	require.NoError(t, err)
@@ -59,7 +59,7 @@ func TestPackets(t *testing.T) {
 	assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: i, Done: []*machine.Row{long}}), ErrValue)
 }
 
-// TestErrorsInOtherLanguages: a duplicate is known by its code.
+// The store recognizes a duplicate key by its error code, so it works with a server whose messages are not in English.
 func TestErrorsInOtherLanguages(t *testing.T) {
 	db, err := sql.Open("mysql", testenv.MariaDB(t)+"?lc_messages=%27de_DE%27")
 	require.NoError(t, err)

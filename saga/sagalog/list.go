@@ -223,6 +223,7 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 		if err != nil {
 			return err
 		}
+		// Restore the order of the page, which loadAll does not keep.
 		slices.SortFunc(logs, func(a, b *machine.Log) int {
 			return slices.Index(ids, a.Instance.ID) - slices.Index(ids, b.Instance.ID)
 		})

@@ -22,9 +22,9 @@ type Memory struct {
 	mailboxes map[string]*machine.Log
 	// children maps a ParentID to the ids of its instances, oldest first. The key "" lists the top-level sagas.
 	children map[string][]string
-	// rows maps an instance id and a row id to the row's index in Log.Rows.
+	// rowIndexes maps an instance id and a row id to the row's index in Log.Rows.
 	rows map[rowKey]int
-	// pending maps an instance id and a signal name to the indexes of the undelivered signals in Log.Rows.
+	// pendingSignals maps an instance id and a signal name to the indexes of the undelivered signals in Log.Rows.
 	pending map[rowKey]map[int]bool
 }
 

@@ -42,9 +42,9 @@ func (s *SQL) pack(build oneStatement, group []request, epoch int64) (statement,
 	return packed, ok && len(packed.text)+size(packed.args) < s.limits.packet/2
 }
 
-// chooseOneStatement sets s.atOnce to the first construct that the database supports, together with any proxy in front
-// of it. It tests each construct with a write that must be refused, because the write requires epoch -1 and no node has
-// a negative epoch.
+// chooseOneStatement sets s.buildSingleStatement to the first construct that the database supports, together with any
+// proxy in front of it. It tests each construct with a write that must be refused, because the write requires epoch -1
+// and no node has a negative epoch.
 func (s *SQL) chooseOneStatement(ctx context.Context) {
 	c := s.newConnection()
 	defer c.drop()
@@ -224,6 +224,7 @@ func (s *SQL) withQueries(group []request, conditions []condition) (statement, b
 			sameKey(r.key) + s.lockClause(kind, skipLocked) + ")" + violated + ")"
 	}
 	text += " AS holds)"
+
 	for kind, changes := range byKind {
 		if len(changes) > 0 {
 			text += fmt.Sprintf(", change%d AS (%s)", kind, s.modifyingQuery(&p, changes))

@@ -22,7 +22,7 @@ import (
 // sagas still have the gmt_updated of their previous owner. Without this set, disown could mistake them for sagas that
 // a Java engine has restarted.
 type adoptedSet struct {
-	// changing is held from the start of an adoption or a disowning until its commit.
+	// changeLock is held from the start of an adoption or a disowning until its commit.
 	changing lock
 
 	mu  sync.Mutex
@@ -58,8 +58,8 @@ func (a *adoptedSet) list() []string {
 	return slices.Sorted(maps.Keys(a.ids))
 }
 
-// lockAdopted acquires adopted.changing, and settles the writes with an unknown outcome. After it returns nil, no write
-// of an earlier holder of the lock can take effect.
+// lockAdopted acquires adopted.changeLock, and settles the writes with an unknown outcome. After it returns nil, no
+// write of an earlier holder of the lock can take effect.
 func (s *SQL) lockAdopted(ctx context.Context) error {
 	if err := s.adopted.changing.acquire(ctx); err != nil {
 		return err
@@ -169,9 +169,9 @@ type orphanSearch struct {
 	ids []string
 	// err is the error of the last scan. It is cleared once findOrphans has returned it.
 	err error
-	// next is the earliest time for the next scan.
+	// nextScan is the earliest time for the next scan.
 	next time.Time
-	// running is closed when the current scan ends. It is nil between scans.
+	// scanDone is closed when the current scan ends. It is nil between scans.
 	running chan struct{}
 }
 

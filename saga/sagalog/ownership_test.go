@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// inEachDatabase runs a test on a new log in each kind of database.
+// inEachDatabase runs a test once for each kind of database, each time with a new, empty log.
 func inEachDatabase(t *testing.T, test func(t *testing.T, db *sql.DB)) {
 	for _, name := range []string{"sqlite", "mariadb", "mysql", "postgresql"} {
 		t.Run(name, func(t *testing.T) {
@@ -53,11 +53,12 @@ func restart(ctx context.Context, s *sagalog.SQL, from *machine.Instance, later 
 	return s.Write(ctx, &machine.Batch{Restart: &i, Before: from.Updated})
 }
 
-// b loses the race for a saga to c, takes the saga over when c dies, and only then learns that its old write was refused.
+// Node b loses the race for a saga to node c, and takes the saga over when c dies. Only then is b's old write refused.
+// That refusal must not make b give up the saga that it has adopted.
 func TestARefusedWriteKeepsAnAdoptedSagaOwned(t *testing.T) {
 	inEachDatabase(t, func(t *testing.T, db *sql.DB) {
 		a, c := joinAs(t, db, "a"), joinAs(t, db, "c")
-		b := join(t, sagalog.Config{DB: db, Node: "b", Lease: 300 * time.Millisecond}) // a takeover waits for half of it
+		b := join(t, sagalog.Config{DB: db, Node: "b", Lease: 300 * time.Millisecond}) // A takeover waits for half of this lease.
 		i := instance("saga")
 		require.NoError(t, a.Write(t.Context(), &machine.Batch{Insert: i}))
 		require.NoError(t, restart(t.Context(), c, i, time.Second))
@@ -84,7 +85,7 @@ func TestOrphansAreFoundAndAdopted(t *testing.T) {
 		}
 		inCode := start("in code", "code", 0)
 		machineOfGo := start(sagalog.NewID(began), "m1", time.Hour)
-		start(sagalog.NewID(time.Now()), "m1", 0) // Java may have taken it over
+		start(sagalog.NewID(time.Now()), "m1", 0) // This saga is recent, so a Java engine may be running it.
 		start("started by Java", "m1", time.Hour)
 		execute(t, db, "DELETE FROM qiao_saga_owner")
 		start("owned", "code", time.Hour)
@@ -96,7 +97,7 @@ func TestOrphansAreFoundAndAdopted(t *testing.T) {
 
 		unable := joinAs(t, db, "unable")
 		unable.AdoptOnly(func(context.Context, string) bool { return false })
-		require.Eventually(t, func() bool { // the scan runs in the background
+		require.Eventually(t, func() bool { // The scan for orphans runs in the background.
 			b, err := unable.Backlog(t.Context())
 			return assert.NoError(t, err) && b.Orphaned == 3
 		}, time.Minute, 10*time.Millisecond)
@@ -117,7 +118,7 @@ func TestReleasedSagasAreSpreadEvenly(t *testing.T) {
 		leaving := joinAs(t, db, "leaving")
 		busy := joinAs(t, db, "busy")
 		idle := joinAs(t, db, "idle")
-		joinAs(t, db, "sender") // which never adopts, and so gets no share
+		joinAs(t, db, "sender") // This node never calls Adopt, so it gets no share.
 		start := func(s *sagalog.SQL, prefix string, count int) map[string]time.Time {
 			assert.Empty(t, adopt(t, s))
 			started := map[string]time.Time{}
@@ -133,14 +134,15 @@ func TestReleasedSagasAreSpreadEvenly(t *testing.T) {
 		start(idle, "idle", 0)
 		start(busy, "busy", 100)
 		require.NoError(t, leaving.Release(t.Context(), start(leaving, "leaving", 300)))
-		// As long as the release is recent, however slow this test is.
+		// Move the time of the release into the future, so that the release stays recent however slowly this test runs.
 		execute(t, db, fmt.Sprintf("UPDATE qiao_saga_node SET alive_until = %d WHERE node LIKE '(released)%%'", time.Now().Add(time.Hour).UnixMilli()))
 
 		assert.Len(t, adopt(t, busy), 100)
 		assert.Empty(t, adopt(t, busy), "the rest is for the idle node")
 		assert.Len(t, adopt(t, idle), 200)
 
-		// If the other node does not take its share, for example because it lacks the code, this one does a little later.
+		// If the other node does not claim its share, for example because it lacks the code, the busy node claims that
+		// share a little later.
 		require.NoError(t, leaving.Release(t.Context(), start(leaving, "later", 100)))
 		execute(t, db, fmt.Sprintf("UPDATE qiao_saga_node SET alive_until = %d WHERE node LIKE '(released)%%'", time.Now().Add(-time.Minute).UnixMilli()))
 		assert.Len(t, adopt(t, busy), 100)

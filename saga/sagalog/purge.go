@@ -64,6 +64,7 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 		return 0, err
 	}
 	keep = append(keep, followedUp...)
+
 	slices.Sort(keep)
 	// The condition is a CASE expression so that no database tries to use an index other than the primary key.
 	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
@@ -103,6 +104,7 @@ func (s *SQL) followedUp(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The loop appends the parents to ids, so it also finds the parents of the parents.
 	for done := 0; done < len(ids); {
 		some := ids[done:min(done+purgeChunk, len(ids))]
 		done += len(some)

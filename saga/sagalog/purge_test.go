@@ -21,7 +21,7 @@ func mustExec(t *testing.T, db *sql.DB, format string, args ...any) {
 	require.NoError(t, err)
 }
 
-// fillEnded stores n ended instances of three runs.
+// fillEnded stores n ended instances, each with three step rows.
 func fillEnded(t *testing.T, db *sql.DB, n int) {
 	const at = "'2020-01-01 00:00:00.000'"
 	var values []string
@@ -36,7 +36,7 @@ func fillEnded(t *testing.T, db *sql.DB, n int) {
 	}
 }
 
-// readsOfSession returns how many rows the only connection of db has read; on SQLite, how many pages.
+// readsOfSession returns the number of rows that the only connection of db has read. On SQLite it counts pages instead.
 func readsOfSession(t *testing.T, db *sql.DB, kind string) (n int) {
 	switch kind {
 	case "sqlite":
@@ -68,7 +68,7 @@ func readsOfSession(t *testing.T, db *sql.DB, kind string) (n int) {
 	return n
 }
 
-// Purge reads the same few rows for each instance, however many there are.
+// Purge must read a small, constant number of rows for each instance, however many instances there are.
 func TestPurgeGrowsLinearly(t *testing.T) {
 	bounds := map[string]int{"sqlite": 22, "postgresql": 14, "mariadb": 24, "mysql": 22}
 	const analyze = "ANALYZE TABLE seata_state_machine_inst, seata_state_inst"
@@ -77,11 +77,11 @@ func TestPurgeGrowsLinearly(t *testing.T) {
 			t.Run(fmt.Sprint(kind, " statistics=", statistics), func(t *testing.T) {
 				n := 3000
 				if kind == "mariadb" {
-					n = 6000 // a scan for each batch shows only from here on
+					n = 6000 // With fewer instances, the test would not detect a table scan for each batch.
 				}
 				db := databases()[kind](t)
 				s := join(t, sagalog.Config{DB: db, Lease: time.Hour})
-				db.SetMaxOpenConns(1) // the writer has nothing to do
+				db.SetMaxOpenConns(1) // One connection is enough, because the dispatcher has nothing to write.
 				fillEnded(t, db, n)
 				if statistics {
 					mustExec(t, db, "%s", analyze)

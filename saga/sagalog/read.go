@@ -108,8 +108,8 @@ func inList(ids []string) (in string, args []any) {
 // loadChunk is the number of instances that one SELECT reads.
 const loadChunk = 200
 
-// loadAll reads instances together with their step rows. If partly is true, it omits unreadable values instead of
-// failing, so that one corrupt instance does not prevent the other instances from being loaded.
+// loadAll reads instances together with their step rows. If skipUnreadable is true, it omits unreadable values instead
+// of failing, so that one corrupt instance does not prevent the other instances from being loaded.
 func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machine.Log, error) {
 	var all []*machine.Log
 	for len(ids) > 0 {
@@ -283,6 +283,7 @@ func (r *record) number(column string) int64 {
 	return n
 }
 
+// flag reads a boolean column, in any of the forms in which the drivers return it.
 func (r *record) flag(column string) bool {
 	switch r.text(column) {
 	case "1", "true", "t", "\x01":
@@ -328,11 +329,22 @@ func (r *record) params(column string) map[string]any {
 
 func (r *record) instance() *machine.Instance {
 	i := &machine.Instance{
-		ID: r.text("id"), MachineID: r.text("machine_id"), Tenant: r.text("tenant_id"), ParentID: r.text("parent_id"),
-		BusinessKey: r.text("business_key"), Started: r.time("gmt_started"), Ended: r.time("gmt_end"), Updated: r.time("gmt_updated"),
-		StartParams: r.params("start_params"), EndParams: r.params("end_params"), Failure: javaerror.Decode(r.bytes("excep")),
-		Status: machine.Status(r.text("status")), Compensation: machine.Status(r.text("compensation_status")), Live: r.flag("is_running"),
-		StartText: r.textView("start_params"), EndText: r.textView("end_params"),
+		ID:           r.text("id"),
+		MachineID:    r.text("machine_id"),
+		Tenant:       r.text("tenant_id"),
+		ParentID:     r.text("parent_id"),
+		BusinessKey:  r.text("business_key"),
+		Started:      r.time("gmt_started"),
+		Ended:        r.time("gmt_end"),
+		Updated:      r.time("gmt_updated"),
+		StartParams:  r.params("start_params"),
+		EndParams:    r.params("end_params"),
+		Failure:      javaerror.Decode(r.bytes("excep")),
+		Status:       machine.Status(r.text("status")),
+		Compensation: machine.Status(r.text("compensation_status")),
+		Live:         r.flag("is_running"),
+		StartText:    r.textView("start_params"),
+		EndText:      r.textView("end_params"),
 	}
 	restoreKey(i)
 	return i
@@ -340,12 +352,24 @@ func (r *record) instance() *machine.Instance {
 
 func (r *record) row() *machine.Row {
 	row := &machine.Row{
-		ID: r.text("id"), InstanceID: r.text("machine_inst_id"), Name: r.text("name"), Type: r.text("type"),
-		ServiceName: r.text("service_name"), ServiceMethod: r.text("service_method"), ServiceType: r.text("service_type"),
-		BusinessKey: r.text("business_key"), CompensatedFor: r.text("state_id_compensated_for"), RetriedFor: r.text("state_id_retried_for"),
-		ForUpdate: r.flag("is_for_update"), Started: r.time("gmt_started"), Ended: r.time("gmt_end"),
-		Input: r.value("input_params"), Output: r.value("output_params"), OutputText: r.textView("output_params"),
-		Status: machine.Status(r.text("status")), Failure: javaerror.Decode(r.bytes("excep")),
+		ID:             r.text("id"),
+		InstanceID:     r.text("machine_inst_id"),
+		Name:           r.text("name"),
+		Type:           r.text("type"),
+		ServiceName:    r.text("service_name"),
+		ServiceMethod:  r.text("service_method"),
+		ServiceType:    r.text("service_type"),
+		BusinessKey:    r.text("business_key"),
+		CompensatedFor: r.text("state_id_compensated_for"),
+		RetriedFor:     r.text("state_id_retried_for"),
+		ForUpdate:      r.flag("is_for_update"),
+		Started:        r.time("gmt_started"),
+		Ended:          r.time("gmt_end"),
+		Input:          r.value("input_params"),
+		Output:         r.value("output_params"),
+		OutputText:     r.textView("output_params"),
+		Status:         machine.Status(r.text("status")),
+		Failure:        javaerror.Decode(r.bytes("excep")),
 	}
 	if row.Status == machine.Running { // Java's table for PostgreSQL fills gmt_end as soon as the row is inserted.
 		row.Ended = time.Time{}
@@ -397,6 +421,7 @@ func (s *SQL) ByID(ctx context.Context, id string) (Definition, error) {
 	return s.definition(ctx, "state machine "+id, "id = ?", id)
 }
 
+// readDefinition reads the definition that an SQL condition selects. description names it in error messages.
 func (s *SQL) definition(ctx context.Context, what, where string, args ...any) (Definition, error) {
 	var found *Definition
 	err := s.each(ctx, "SELECT "+definitionColumns+" FROM {p}state_machine_def WHERE "+where, args, func(r *record) error {

@@ -112,6 +112,7 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		if len(keys) == 0 {
 			return nil
 		}
+
 		in, args := inList(keys)
 		result, err := c.ExecContext(ctx, s.q("DELETE FROM qiao_saga_owner WHERE machine_inst_id IN "+in), args...)
 		if err != nil {

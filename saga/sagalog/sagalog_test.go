@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	leaks.VerifyTestMain(m, goleak.IgnoreTopFunction("database/sql.(*DB).connectionOpener"))
 }
 
-// databases are all that a log can be in.
+// databases returns, for each supported kind of database, a function that opens it.
 func databases() map[string]func(t *testing.T) *sql.DB {
 	return map[string]func(t *testing.T) *sql.DB{
 		"sqlite":                 func(t *testing.T) *sql.DB { return open(t, "sqlite", testenv.SQLite(t)) },
@@ -74,7 +74,7 @@ func TestStores(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db := database(t)
-			// A location whose clock differs from all others here.
+			// Use a time zone that differs from all other zones in the test.
 			s := join(t, sagalog.Config{DB: db, Location: time.FixedZone("far", 5*3600+1800)})
 			t.Run("an instance comes back as it was written", func(t *testing.T) { testRoundTrip(t, s) })
 			t.Run("what must not be written is not", func(t *testing.T) { testRefusals(t, s) })
@@ -123,7 +123,7 @@ func testRoundTrip(t *testing.T, s sagalog.Store) {
 	i.EndParams = map[string]any{"_is_compensating_": "Undo"}
 	write(machine.Batch{Done: []*machine.Row{row}, Begun: []*machine.Row{second, third}, Note: i})
 	check()
-	write(machine.Batch{Note: i}) // again the same
+	write(machine.Batch{Note: i}) // Writing the same values again must succeed.
 	row.Status = machine.Running
 	row.Ended = time.Time{}
 	row.Failure = nil
@@ -183,7 +183,8 @@ func testRefusals(t *testing.T, s sagalog.Store) {
 	require.NoError(t, s.Write(t.Context(), &machine.Batch{Finish: &taken}))
 }
 
-// testGroup writes many batches at once, every seventh of which cannot be written.
+// testGroup writes many batches concurrently. Every seventh batch has a duplicate business key, and must fail without
+// affecting the other batches.
 func testGroup(t *testing.T, s sagalog.Store) {
 	var all sync.WaitGroup
 	for n := range 70 {
@@ -267,13 +268,13 @@ func testDefinitions(t *testing.T, s sagalog.Store) {
 	assert.ErrorIs(t, err, sagalog.ErrNotFound)
 }
 
-// testNodes: a new process of a node fences the old one; what a dead node ran goes
-// to another.
+// testNodes checks that a new process with a node's name fences off the old process, and that another node adopts the
+// sagas of a dead node.
 func testNodes(t *testing.T, db *sql.DB) {
-	const lease = time.Hour // nobody dies of slowness
+	const lease = time.Hour // No lease may expire merely because the test is slow.
 	old := join(t, sagalog.Config{DB: db, Node: "n1", Lease: lease})
 	require.NoError(t, old.Write(t.Context(), &machine.Batch{Insert: instance("n1a")}))
-	other := join(t, sagalog.Config{DB: db, Node: "n2", Lease: 10 * time.Millisecond}) // how long it waits for signs of life
+	other := join(t, sagalog.Config{DB: db, Node: "n2", Lease: 10 * time.Millisecond}) // Adopt waits half a lease for a late heartbeat.
 	adopted, err := other.Adopt(t.Context())
 	require.NoError(t, err)
 	assert.Empty(t, adopted, "n1 is alive")
@@ -317,8 +318,9 @@ func testNodes(t *testing.T, db *sql.DB) {
 	assert.ErrorIs(t, slow.Return(t.Context()), sagalog.ErrFenced, "it has a successor")
 }
 
-// testTaken: an engine of Java that takes an instance over knows nothing of owners. It is not this node's any more, all the same;
-// but one is whose last writes the database has lost.
+// testTaken checks who owns an instance after a write was refused with ErrTaken. A Java engine that takes over an
+// instance does not update the owner row, so this node must delete that row. But if the database has merely lost the
+// instance's last writes, this node remains the owner.
 func testTaken(t *testing.T, db *sql.DB) {
 	s := join(t, sagalog.Config{DB: db, Node: "taken"})
 	for id, updated := range map[string]string{"taken": "2026-11-28 09:00:00", "older": "2026-11-26 09:00:00"} {
@@ -332,7 +334,8 @@ func testTaken(t *testing.T, db *sql.DB) {
 	assert.Equal(t, []string{"older"}, interrupted(t, s))
 }
 
-// A third node may take up an instance of a dead one while another takes over the rest.
+// While one node takes over the sagas of a dead node, a third node may restart one of these sagas. The takeover must
+// then get only the remaining sagas.
 func TestTwoTakeOver(t *testing.T) {
 	for name, waiting := range map[string]string{
 		"mysql":      "SELECT COUNT(*) FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'",
@@ -366,7 +369,7 @@ func TestTwoTakeOver(t *testing.T) {
 				var n int
 				require.NoError(t, db.QueryRowContext(t.Context(), waiting).Scan(&n))
 				return n > 0
-			}, time.Minute, 200*time.Millisecond) // MySQL looks again after 100 ms in which nobody asks
+			}, time.Minute, 200*time.Millisecond) // MySQL refreshes innodb_trx only after 100 ms without a reader.
 			require.NoError(t, third.Commit())
 			require.NoError(t, <-done)
 			require.Len(t, adopted, 1)
@@ -376,9 +379,9 @@ func TestTwoTakeOver(t *testing.T) {
 	}
 }
 
-// testPurge: what is deleted leaves nothing in any table.
+// testPurge checks that a purged instance leaves no rows in any table.
 func testPurge(t *testing.T, db *sql.DB, s *sagalog.SQL) {
-	long := map[string]any{"long": strings.Repeat("桥", 30_000)} // more than a column takes on MySQL
+	long := map[string]any{"long": strings.Repeat("桥", 30_000)} // This is too long for the column on MySQL.
 	end := func(id string, change func(i *machine.Instance)) {
 		i := instance(id)
 		i.Started = began.AddDate(-1, 0, 0)
@@ -436,7 +439,7 @@ func interrupted(t *testing.T, s sagalog.Store) []string {
 	return ids
 }
 
-// TestALeaseIsRenewed while the node writes nothing.
+// Heartbeats renew a node's lease even while the node writes nothing.
 func TestALeaseIsRenewed(t *testing.T) {
 	db := databases()["sqlite"](t)
 	join(t, sagalog.Config{DB: db, Node: "quiet", Lease: 90 * time.Millisecond})

@@ -120,7 +120,9 @@ type SQL struct {
 	// refused is the callback that was passed to AdoptExcept.
 	refused atomic.Pointer[func(string) bool]
 	// closed is closed by Close. It is nil in a read-only store from openReader.
-	closed  <-chan struct{}
+	closed <-chan struct{}
+	// stop ends the dispatcher. goroutines counts the dispatcher's goroutine and the goroutines that close its spare
+	// connections.
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
 }

@@ -18,7 +18,7 @@ type changeKind uint8
 const (
 	restartInstance changeKind = iota
 	fenceInstance
-	dropOwner
+	dropOwner // deletes the previous owner's row at a restart, before insertOwner
 	dropOverflow
 	insertDefinition
 	insertInstance
@@ -28,8 +28,8 @@ const (
 	resetRow
 	noteInstance
 	finishInstance
-	deleteOwner
-	disown
+	deleteOwner // deletes the owner row when the saga ends
+	disown      // deletes the owner row only if it names this node; see SQL.disown
 	deleteNotice
 	insertNotice
 	changeKinds
@@ -47,7 +47,7 @@ func templateOf(table, columns, key string) template {
 	return template{table, strings.Fields(columns), strings.Fields(key)}
 }
 
-// The tables. SQL.q replaces {p} with Config.TablePrefix.
+// The tables. SQL.rewriteSQL replaces {p} with Config.TablePrefix.
 const (
 	instanceTable = "{p}state_machine_inst"
 	rowTable      = "{p}state_inst"

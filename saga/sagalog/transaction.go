@@ -33,7 +33,7 @@ type session struct {
 	// the application's pool, because it keeps these settings.
 	setup string
 	begin string
-	// limited is true if the database has accepted the idle timeout and the lock timeout.
+	// hasTimeouts is true if the database has accepted the idle timeout and the lock timeout.
 	limited bool
 }
 
@@ -93,6 +93,7 @@ func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *s
 	return err
 }
 
+// connect takes a connection from the pool, and runs the session's setup statement on it.
 func (s session) connect(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 	c, err := db.Conn(ctx)
 	if err != nil || s.setup == "" {

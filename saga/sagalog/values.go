@@ -139,7 +139,7 @@ func withoutSuffixes(b []byte) []byte {
 	for i := 0; i < len(b); i++ {
 		c := b[i]
 		switch {
-		case quoted && c == '\\' && i+1 < len(b):
+		case quoted && c == '\\' && i+1 < len(b): // Copy the escaped character too, so that \" does not end the string.
 			out = append(out, c)
 			i++
 			c = b[i]

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestParametersOfJava: both of Seata's JSON parsers write the classes of values.
+// Both of Seata's JSON parsers, fastjson and Jackson, add Java type information to values. decodeValue must remove it.
 func TestParametersOfJava(t *testing.T) {
 	want := map[string]any{"a": int64(1), "b": int64(5), "c": 1.5, "list": []any{int64(1), "x"}, "text": "1L", "null": nil}
 	for name, text := range map[string]string{
@@ -26,7 +26,7 @@ func TestParametersOfJava(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, map[string]any{"a": int64(1) << 40, "list": []any{4.0, "x", nil, map[string]any{}}}, got)
 	}
-	accounts := []any{"com.acme.alice", "com.acme.bob"} // are no class with its value
+	accounts := []any{"com.acme.alice", "com.acme.bob"} // This list must not be taken for a class name and its value.
 	assert.Equal(t, accounts, Untyped(accounts))
 	_, err := decodeValue("{")
 	assert.ErrorContains(t, err, "no JSON")

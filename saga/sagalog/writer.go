@@ -12,7 +12,7 @@ import (
 )
 
 // entry is a write request on its way through the dispatcher. Write converts a Batch to a request, submit queues it as
-// an entry, and connection.attempt writes it together with other entries and delivers the result.
+// an entry, and connection.attemptGroup writes it together with other entries and delivers the result.
 type entry struct {
 	request
 	// term is the value of epochs.term when the request was submitted. If the node has rejoined since then, the request
@@ -92,6 +92,7 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 	case <-ctx.Done():
 		return notWritten(ctx)
 	}
+
 	select {
 	case err := <-e.done:
 		return err
@@ -102,6 +103,8 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 		return ErrClosed
 	case <-ctx.Done():
 	}
+
+	// The context has ended, but the write may be about to finish.
 	select {
 	case err := <-e.done:
 		return err

@@ -26,9 +26,9 @@ import (
 
 // network lets a test delay a packet and close the connections to a database server.
 type network struct {
-	// delayWith is the text of the next packet to delay. The client sees its connection break instead.
+	// delayWith selects the next packet to delay, by a text that it contains. The client sees its connection break.
 	delayWith atomic.Pointer[string]
-	// deliver sends the delayed packet, and waits for the server's answer.
+	// deliver receives a function that sends the delayed packet and waits for the server's response.
 	deliver chan func()
 	// onWrite is called before a packet is sent.
 	onWrite atomic.Pointer[func(packet []byte)]
@@ -48,7 +48,7 @@ func (n *network) dial(ctx context.Context, kind, address string) (net.Conn, err
 	return &delayingConn{Conn: conn, network: n}, nil
 }
 
-// closeAll closes the connections without telling their users, as a restart of the server does.
+// closeAll closes all connections without notifying the clients, as a restart of the server does.
 func (n *network) closeAll() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -103,7 +103,7 @@ func (c *delayingConn) Close() error {
 	return c.Conn.Close()
 }
 
-// onEachServer runs a test on the databases that are reached through a network.
+// onEachServer runs a test on each database server, with connections that pass through a test-controlled network.
 func onEachServer(t *testing.T, test func(t *testing.T, db *sql.DB, n *network)) {
 	for name, dsn := range map[string]func(testing.TB) string{"postgresql": testenv.PostgreSQL, "mysql": testenv.MySQL, "mariadb": testenv.MariaDB} {
 		t.Run(name, func(t *testing.T) {
@@ -138,7 +138,8 @@ func step(id string, i *machine.Instance) *machine.Row {
 	return &machine.Row{ID: id, InstanceID: i.ID, Name: "A", Type: "ServiceTask", Started: began, Input: []any{}, Status: machine.Running}
 }
 
-// A single statement commits by itself whenever it arrives, even long after its connection was given up.
+// A single-statement write commits automatically whenever it reaches the server, even long after the client has given
+// up its connection. A write that was delayed in this way must not overwrite the result of its retry.
 func TestADelayedWriteCannotOvertakeItsRetry(t *testing.T) {
 	onEachServer(t, func(t *testing.T, db *sql.DB, n *network) {
 		s := joinAs(t, db, "a")
@@ -172,14 +173,14 @@ func TestAStartAfterTheServerHasClosedTheConnections(t *testing.T) {
 		s := joinAs(t, db, "a")
 		require.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: instance("before")}))
 		n.closeAll()
-		time.Sleep(20 * time.Millisecond) // no server restarts faster
+		time.Sleep(20 * time.Millisecond) // A real restart of the server takes at least this long.
 		assert.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: instance("after")}))
 	})
 }
 
 func TestHeartbeatsPassWritesThatWait(t *testing.T) {
 	onEachServer(t, func(t *testing.T, db *sql.DB, _ *network) {
-		db.SetMaxOpenConns(5) // which leaves the store one connection for writes
+		db.SetMaxOpenConns(5) // With this limit, the store uses only one connection for writes.
 		s := join(t, sagalog.Config{DB: db, Node: "a", Lease: 300 * time.Millisecond})
 		locker, err := db.Conn(t.Context())
 		require.NoError(t, err)
@@ -211,7 +212,8 @@ func TestHeartbeatsPassWritesThatWait(t *testing.T) {
 	})
 }
 
-// No condition explains why the database refuses a value, so the writer has to find the culprit by splitting the group.
+// If the database rejects a value, no violated condition explains the failure. The writer must then find the faulty
+// request by splitting the group, so that the other requests succeed.
 func TestARefusedValueFailsOnlyItsOwnWrite(t *testing.T) {
 	inEachDatabase(t, func(t *testing.T, db *sql.DB) {
 		s := joinAs(t, db, "a")
@@ -220,7 +222,7 @@ func TestARefusedValueFailsOnlyItsOwnWrite(t *testing.T) {
 			all.Go(func() {
 				i := instance(fmt.Sprint("saga", n))
 				if n%30 == 7 {
-					i.Started = time.Time{} // which becomes NULL
+					i.Started = time.Time{} // The zero time is stored as NULL, which the column rejects.
 					assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Insert: i}), sagalog.ErrValue)
 					return
 				}
@@ -232,7 +234,8 @@ func TestARefusedValueFailsOnlyItsOwnWrite(t *testing.T) {
 	})
 }
 
-// The rows of a group share statements. Each must still get its own values, whatever bytes those have.
+// The rows of a group are written by shared statements. Each row must still get its own values, whatever bytes the
+// values contain.
 func TestAGroupKeepsItsValuesApart(t *testing.T) {
 	inEachDatabase(t, func(t *testing.T, db *sql.DB) { writeAndReadMany(t, joinAs(t, db, "a")) })
 }
@@ -339,7 +342,8 @@ func TestConnectionSettingsOfPostgreSQL(t *testing.T) {
 	})
 }
 
-// The application needs all of its pool but the one connection that the store always keeps.
+// The store must return its spare connections when the application needs them. The application can then use the whole
+// pool, except for the one connection that the store always keeps.
 func TestSpareConnectionsAreGivenBack(t *testing.T) {
 	db := databases()["postgresql"](t)
 	const pool = 16
@@ -376,7 +380,7 @@ func lockInstance(t *testing.T, db *sql.DB) *sql.Tx {
 	return tx
 }
 
-// awaitLockWait returns when a statement of the log waits for the lock of an instance.
+// awaitLockWait blocks until one of the store's statements is waiting for the lock of an instance.
 func awaitLockWait(t *testing.T, db *sql.DB) {
 	query := "SELECT COUNT(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()"
 	if _, isMySQL := db.Driver().(*mysql.MySQLDriver); isMySQL {
@@ -410,8 +414,8 @@ func TestAWriteSeesTheUndoRequestThatItHasWaitedFor(t *testing.T) {
 	})
 }
 
-// A slow write makes the store try to open a connection for its heartbeat. The pool has none, and the application is waiting
-// for one, so the store would not get its own connection back if it gave that up.
+// A slow write makes the store try to open a spare connection for its heartbeat. The pool has no free connection, and
+// the application is waiting for one. The store must keep its own connection, because it would not get it back.
 func TestTheStoreKeepsItsConnectionInAFullPool(t *testing.T) {
 	onEachServer(t, func(t *testing.T, db *sql.DB, n *network) {
 		s := join(t, sagalog.Config{DB: db, Node: "a", Lease: 150 * time.Millisecond})

@@ -27,7 +27,9 @@ func (p *parser) check(m *Machine) {
 			case undo == nil:
 				// This is only a warning, because Seata accepts the machine, and one of Seata's own tests contains this
 				// mistake.
-				p.add(m, &p.warnings, s.Path+".CompensateState", "there is no state %q%s: a compensation will stop at this state and not succeed", s.CompensateState, suggest(m, s.CompensateState))
+				p.add(m, &p.warnings, s.Path+".CompensateState",
+					"there is no state %q%s: a compensation will stop at this state and not succeed",
+					s.CompensateState, suggest(m, s.CompensateState))
 			case !undo.IsTask():
 				p.add(m, &p.problems, s.Path+".CompensateState", "%q is a %s; a compensation is a task", s.CompensateState, undo.Type)
 			}
@@ -71,6 +73,8 @@ func (p *parser) checkEnd(m *Machine) {
 			before[r.State] = append(before[r.State], Reference{State: name})
 		}
 	}
+
+	// Search backwards from the final states.
 	ending := reach(m, ends, func(s *State) []Reference { return before[s.Name] })
 	var endless []string
 	for name := range reached {

@@ -23,7 +23,7 @@ func (p *parser) fromLayout(root *node) *node {
 	return machine
 }
 
-// layout holds the state of fromLayout while it converts a diagram.
+// diagramConverter holds the state of fromLayout while it converts a diagram.
 type layout struct {
 	*parser
 	boxes  map[string]*box // by the id of the diagram node
@@ -38,6 +38,7 @@ type box struct {
 	state              *node // the resulting state; nil for a Start or Catch node
 }
 
+// set adds a key to an object, or replaces the key's value.
 func (n *node) set(key string, v *node) {
 	for i, m := range n.members {
 		if m.key == key {
@@ -48,6 +49,7 @@ func (n *node) set(key string, v *node) {
 	n.members = append(n.members, member{key, v})
 }
 
+// text returns the string value of an object's key, or "" if the key is missing or its value is not a string.
 func (n *node) text(key string) string {
 	if v := n.get(key); v != nil {
 		s, _ := v.value.(string)
@@ -157,6 +159,7 @@ func (l *layout) catch(e *node, from *box, target *node) {
 	l.fail(from.node, "the Catch node touches no task; move it onto the border of one")
 }
 
+// appendTo appends an item to the array under an object's key. It creates the array if necessary.
 func appendTo(n *node, key string, item *node) {
 	list := n.get(key)
 	if list == nil {
@@ -174,6 +177,7 @@ func touch(a, b *node) bool {
 		math.Abs(coordinate(a, "y")-coordinate(b, "y")) < (ah+bh)/2
 }
 
+// coordinate returns the number under the key "x" or "y" of a diagram node, or NaN if there is none.
 func coordinate(n *node, key string) float64 {
 	if v := n.get(key); v != nil {
 		switch number := v.plain().(type) {

@@ -46,7 +46,7 @@ type Machine struct {
 	// Warnings lists likely mistakes that do not prevent the machine from running, such as unknown keys.
 	Warnings []Problem
 
-	// places maps JSON paths to their positions in the text.
+	// locations maps JSON paths to their positions in the text.
 	places map[string]location
 }
 

@@ -16,6 +16,7 @@ import (
 const (
 	// maxBytes limits the size of a definition. Seata's column holds only 64 KiB.
 	maxBytes = 1 << 20
+	// maxDepth limits the nesting of JSON objects and arrays.
 	maxDepth = 100
 )
 
@@ -72,6 +73,7 @@ const (
 	array
 )
 
+// get returns the value of an object's key, or nil if the key is missing.
 func (n *node) get(key string) *node {
 	for _, m := range n.members {
 		if m.key == key {
@@ -159,6 +161,7 @@ func place(text []byte, offset int64) (line, column int) {
 	return bytes.Count(before, []byte{'\n'}) + 1, int(offset) - bytes.LastIndexByte(before, '\n')
 }
 
+// readValue parses the next JSON value. path is its JSON path, and depth is its level of nesting.
 func (r *reader) value(path string, depth int) (*node, *Problem) {
 	n := &node{path: path, offset: r.decoder.InputOffset()}
 	if depth > maxDepth {
@@ -180,6 +183,7 @@ func (r *reader) value(path string, depth int) (*node, *Problem) {
 	return n, nil
 }
 
+// readObject parses the members and the closing brace of the object n.
 func (r *reader) object(n *node, depth int) *Problem {
 	for r.decoder.More() {
 		at := r.decoder.InputOffset()
@@ -200,6 +204,7 @@ func (r *reader) object(n *node, depth int) *Problem {
 	return r.close(n)
 }
 
+// readArray parses the items and the closing bracket of the array n.
 func (r *reader) array(n *node, depth int) *Problem {
 	for r.decoder.More() {
 		v, problem := r.value(index(n.path, len(n.items)), depth+1)

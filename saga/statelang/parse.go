@@ -48,6 +48,7 @@ func behaviour(m Machine) Machine {
 	return m
 }
 
+// parse parses and validates a definition whose text is valid UTF-8.
 func parse(text []byte) (*Machine, error) {
 	plain := toStrictJSON(text)
 	root, problem := read(plain)
@@ -82,12 +83,13 @@ func ParseStored(content string) (*Machine, error) { return Parse([]byte(string(
 // parser converts a tree of JSON nodes to a Machine. It does not stop at a mistake: it records a problem, and continues
 // with a zero value.
 type parser struct {
-	text               []byte
-	laidOut            bool // the definition came from a designer diagram, so problems get no line numbers
+	text []byte
+	// fromDiagram is true if the definition came from a designer diagram. Its problems then get no line numbers.
+	laidOut            bool
 	problems, warnings []Problem
 }
 
-// locate records the line and column of n and of all its descendants in places.
+// locate records the line and column of n and of all its descendants in locations.
 func (p *parser) locate(n *node, places map[string]location) {
 	line, column := place(p.text, n.offset)
 	places[n.path] = location{line, column}
@@ -118,6 +120,7 @@ func (p *parser) missing(parent *node, key, format string, args ...any) {
 	p.note(&p.problems, child(parent.path, key), parent, format, args...)
 }
 
+// parseMachine converts the root object of a definition.
 func (p *parser) machine(root *node) *Machine {
 	m := &Machine{States: map[string]*State{}}
 	if root.kind != object {
@@ -133,6 +136,7 @@ func (p *parser) machine(root *node) *Machine {
 	m.KeepVariablesOnNull = f.is("KeepVariablesOnNull")
 	states := f.object("States")
 	f.done()
+
 	if m.Name == "" {
 		p.missing(root, "Name", "missing; the machine is started by its name")
 	}
@@ -176,6 +180,7 @@ func (p *parser) joinCompensations(m *Machine) {
 var stateTypes = []string{ServiceTask, ScriptTask, SubStateMachine, CompensateSubMachine,
 	CompensationTrigger, Choice, Succeed, Fail}
 
+// parseState converts the object of one state. Its Type determines which keys are read.
 func (p *parser) state(name string, n *node) *State {
 	s := &State{Name: name, Path: n.path}
 	if n.kind != object {
@@ -225,6 +230,7 @@ func (p *parser) state(name string, n *node) *State {
 	return s
 }
 
+// parseTask reads the keys that all kinds of tasks have in common.
 func (p *parser) task(s *State, f *fields) {
 	s.CompensateState = f.text("CompensateState")
 	s.ForCompensation, s.ForUpdate = f.is("IsForCompensation"), f.is("IsForUpdate")
@@ -248,8 +254,10 @@ func (p *parser) task(s *State, f *fields) {
 		}
 	}
 	if !s.Persist && (s.CompensateState != "" || s.ForUpdate) {
-		p.note(&p.warnings, child(f.node.path, "IsPersist"), f.node.get("IsPersist"), "false, but the state changes data: after an interruption the saga runs it again and does not undo it")
+		p.note(&p.warnings, child(f.node.path, "IsPersist"), f.node.get("IsPersist"),
+			"false, but the state changes data: after an interruption the saga runs it again and does not undo it")
 	}
+
 	for _, r := range f.objects("Retry") {
 		s.Retry = append(s.Retry, p.retry(r))
 	}
@@ -320,8 +328,8 @@ func (p *parser) choice(s *State, f *fields) {
 	}
 }
 
-// fields reads the members of a JSON object by key, and records a problem if a value has the wrong type. It remembers
-// which keys were requested, so that done can warn about the unknown keys.
+// fieldReader reads the members of a JSON object by key, and records a problem if a value has the wrong type. It
+// remembers which keys were requested, so that warnUnknownKeys can warn about the other keys.
 type fields struct {
 	*parser
 	node  *node
@@ -359,6 +367,7 @@ func (f *fields) text(key string) string {
 	return ""
 }
 
+// oneOf returns the string value of key if it is among the allowed values, and "" otherwise.
 func (f *fields) oneOf(key string, allowed ...string) string {
 	s := f.text(key)
 	for _, a := range allowed {
@@ -416,6 +425,8 @@ func (f *fields) is(key string) bool {
 func (f *fields) object(key string) *node { return f.of(key, object, "an object, {…}") }
 func (f *fields) array(key string) *node  { return f.of(key, array, "a list, […]") }
 
+// takeKind returns the value of key if it has the kind k, and nil otherwise. want describes the kind in the problem's
+// text.
 func (f *fields) of(key string, k kind, want string) *node {
 	n := f.take(key)
 	if n != nil && n.kind != k {

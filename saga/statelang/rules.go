@@ -61,7 +61,7 @@ func (t *Task) StatusOrder() (order []int) {
 	when := t.conditions()
 	matters := slices.ContainsFunc(t.Status, func(r StatusRule) bool { return r.Status != t.Status[0].Status })
 	firstSuccess := slices.IndexFunc(t.Status, func(r StatusRule) bool { return r.Status == "SU" })
-	// yields reports whether rule j moves behind the rules that it hides.
+	// canMoveBack reports whether rule j moves behind the rules that it hides.
 	yields := func(j int) bool {
 		switch t.Status[j].Status {
 		case "SU":
@@ -122,6 +122,7 @@ func (p *parser) checkLists(m *Machine, s *State) {
 	if always && s.Default != "" {
 		warn("Default")
 	}
+
 	var caught, retried classes
 	for i, c := range s.Catch {
 		if len(c.Exceptions) == 0 {

@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// TestTranscripts parses each machine of testdata and shows what comes of it: the
-// problems, or the states as they were understood.
+// TestTranscripts parses each machine in testdata, and compares the result with the transcript. The result is either
+// the list of problems or the parsed states.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/parse", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -55,7 +55,7 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// withoutZero drops what says nothing.
+// withoutZero removes zero values from a decoded JSON value, to keep the transcripts short.
 func withoutZero(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -81,7 +81,7 @@ func withoutZero(v any) any {
 	return v
 }
 
-// FuzzParse: no text crashes the parser, and what it accepts it accepts again.
+// FuzzParse checks that no input crashes the parser, and that an accepted definition can be parsed again.
 func FuzzParse(f *testing.F) {
 	files, err := filepath.Glob("testdata/parse/*")
 	require.NoError(f, err)
@@ -108,7 +108,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestLimits: what is too big or too deep is refused before it costs much.
+// The parser refuses a definition that is too large or too deeply nested, before it spends much time or memory on it.
 func TestLimits(t *testing.T) {
 	_, err := statelang.Parse([]byte(strings.Repeat(" ", 1<<20+1)))
 	assert.ErrorContains(t, err, "at most")
@@ -116,7 +116,7 @@ func TestLimits(t *testing.T) {
 	assert.ErrorContains(t, err, "deep")
 }
 
-// TestEncodings: the same machine, however a shell or editor has saved it.
+// A definition gives the same machine in each Unicode encoding in which a shell or an editor may have saved it.
 func TestEncodings(t *testing.T) {
 	const text = `{"Name":"订单 🌉","StartState":"A","States":{"A":{"Type":"Succeed"}}}`
 	for name, e := range map[string]encoding.Encoding{"mark": unicode.UTF8BOM,

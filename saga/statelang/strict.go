@@ -28,7 +28,7 @@ func toStrictJSON(text []byte) []byte {
 			if comma >= 0 {
 				text[comma] = ' '
 			}
-		case '"':
+		case '"': // Skip the string, so that its content is not taken for a comment or a comma.
 			for i++; i < len(text) && text[i] != '"'; i++ {
 				if text[i] == '\\' {
 					i++

@@ -65,8 +65,8 @@ func (t *runner) checkTypes(c machine.Call, f *function) error {
 	if name := t.earlier.lostResult(m, s, f); name != "" {
 		return fmt.Errorf("the saga's definition reads the field %q, which %v does not have", name, f.result)
 	}
-	// A call is "owed" if recovery makes it as a compensation, or to repeat an earlier attempt. Any other call with an
-	// undecodable argument simply fails, because its input may have been invalid from the start.
+	// A call must be made if recovery makes it as a compensation, or to repeat an earlier attempt. Any other call with
+	// an undecodable argument simply fails, because its input may have been invalid from the start.
 	owed := c.Mode == machine.Recovering && (c.Row.IsCompensation() || c.Row.RetriedFor != "")
 	for i, in := range f.in[:min(len(f.in), len(c.Input))] {
 		d, err := t.e.diff(id, fromtext.Plain(c.Input[i]), in)

@@ -22,7 +22,7 @@ type runner struct {
 	x *machine.Execution
 	// depth is the nesting depth of the machine. It is 0 for a top-level saga.
 	depth int
-	// earlier describes the code that ran the saga before. It is nil unless the saga was resumed from the log.
+	// previous describes the code that ran the saga before. It is nil unless the saga was resumed from the log.
 	earlier *build
 	// dryRun is set by Check. In a dry run, a merely suspected rename of a field is an error too.
 	dryRun bool
@@ -36,7 +36,7 @@ func (e *Engine) newRunner(x *machine.Execution) *runner {
 }
 
 // launch drives the instance in a new goroutine. The first step must already have been written. If the outcome of that
-// write is unknown, unanswered is its error, and the instance runs only if it is found in the log.
+// write is unknown, unknownWriteErr is its error, and the instance runs only if it is found in the log.
 func (t *runner) launch(life context.Context, step machine.Step, unanswered error) *driver.Run {
 	return t.Run(life, t.x.Instance.ID, unanswered, func() error { return t.drive(life, step) }, func() *driver.Saga { return outcome(t.x) })
 }

@@ -78,7 +78,7 @@ func (e *Engine) checkNameLengths(m *statelang.Machine) error {
 		s := m.States[name]
 		row := &machine.Row{Name: name, ServiceMethod: s.ServiceMethod, Type: string(s.Type)}
 		if s.Loop != nil {
-			row.Name += "-loop-999999"
+			row.Name += "-loop-999999" // The name of a loop's row ends with the element's index.
 		}
 		if err := store.Check(&machine.Batch{Begun: []*machine.Row{row}}); err != nil && s.Persist {
 			return fmt.Errorf("saga: state machine %q: state %s: %w", m.Name, name, err)
@@ -105,8 +105,8 @@ func (e *Engine) defined(name string) *program {
 	return e.newest[name]
 }
 
-// named returns the program for new sagas of the given name. If it is not cached, named loads the newest definition
-// from the store.
+// programByName returns the program for new sagas of the given name. If it is not cached, the newest definition is
+// loaded from the store.
 func (e *Engine) named(ctx context.Context, name string) (*program, error) {
 	if p := e.defined(name); p != nil {
 		return p, nil
@@ -185,6 +185,7 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	if err != nil {
 		return nil, fail(err)
 	}
+
 	persist := p.Machine.Persist
 	id, life, err := e.Begin(txlabel.Key.With(ctx, o.BusinessKey), p.Machine.Name, persist, e.Timeout)
 	if err != nil {
@@ -194,6 +195,8 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	t := e.newRunner(machine.New(p.Program, e.settings(), inst))
 	step := t.x.Begin(time.Now())
 	e.recordFields(inst, p.Machine)
+
+	// Write the first step, and then run the saga in the background.
 	starting, started := driver.WhileStarting(life, ctx)
 	defer started()
 	t.assignIDs(starting, &step)
@@ -243,6 +246,7 @@ func (e *Engine) checkMachine(ctx context.Context, m *statelang.Machine, seen ma
 	return errors.Join(all...)
 }
 
+// checkNested runs checkMachine on the machine that the SubStateMachine state s runs, unless its name is in seen.
 func (e *Engine) checkNested(ctx context.Context, s *statelang.State, seen map[string]bool) error {
 	if seen[s.StateMachineName] {
 		return nil

@@ -103,8 +103,8 @@ func (e *Engine) collectFields(m *statelang.Machine, fields map[string]any, seen
 	}
 }
 
-// build describes the version of the application that ran a saga before, as far as the log reveals it. A build is
-// immutable after earlierBuild returns it.
+// previousBuild describes the version of the application that ran a saga before, as far as the log reveals it. It is
+// immutable after previousBuildOf returns it.
 type build struct {
 	// fields is the record that recordFields stored. It is nil for sagas that were started by Java or by an earlier
 	// Qiao release.
@@ -115,8 +115,8 @@ type build struct {
 	lost, gained map[string]bool
 }
 
-// earlierBuild derives the build from the log of an execution. outer is the build of the enclosing execution, or nil at
-// the top level.
+// previousBuildOf derives the previousBuild from the log of an execution. outer is the previousBuild of the enclosing
+// execution, or nil at the top level.
 func (e *Engine) earlierBuild(x *machine.Execution, outer *build) *build {
 	b := &build{lost: map[string]bool{}, gained: map[string]bool{}}
 	b.fields = recordedFields(x.Instance.StartParams)
@@ -187,6 +187,7 @@ func (e *Engine) renamedInDefinition(m *statelang.Machine, s *statelang.State, d
 	if newest == nil || newest.Machine.States[s.Name] == nil {
 		return false
 	}
+	// onlyIn returns a function that reports whether a name is a key in the Input of a, but not in the Input of b.
 	onlyIn := func(a, b *statelang.State) func(exactjson.Member) bool {
 		return func(m exactjson.Member) bool {
 			return mentions(fmt.Sprint(a.Input), `\b%s:`, m.Name) && !mentions(fmt.Sprint(b.Input), `\b%s:`, m.Name)

@@ -17,12 +17,12 @@ import (
 // function is a Go function that is registered as a method of a service. State machines call it through reflection.
 type function struct {
 	call reflect.Value
-	// in lists the parameter types, excluding the context.
+	// paramTypes lists the parameter types, excluding the context.
 	in []reflect.Type
-	// context is true if the first parameter is a context.Context.
+	// takesContext is true if the first parameter is a context.Context.
 	context bool
 	result  reflect.Type // nil if the function returns no result
-	// fails is true if the last return value is an error.
+	// returnsError is true if the last return value is an error.
 	fails bool
 	// fields lists the struct fields of the parameters and the result, in the format of fieldKey.
 	fields []string

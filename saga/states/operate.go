@@ -124,6 +124,7 @@ func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Defini
 	if err != nil {
 		return nil, nil, err
 	}
+
 	t := e.newRunner(x)
 	t.earlier = e.earlierBuild(x, nil)
 	err = t.checkAll(x.Outstanding())

@@ -16,6 +16,7 @@ func outline(m *statelang.Machine) protocol.SagaOutline {
 			o.States = append(o.States, name)
 		}
 	}
+	// The outline refers to each state by its index in o.States.
 	for _, name := range o.States {
 		s := m.States[name]
 		next := []int{}

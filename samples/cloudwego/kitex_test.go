@@ -32,7 +32,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// kitexHandler implements both generated services with one function.
+// kitexHandler implements both generated services, Thrift and Protobuf, by calling the same function.
 type kitexHandler struct{ handle action }
 
 func (h kitexHandler) Take(ctx context.Context, _ string, _ int64) error { return h.handle(ctx) }
@@ -62,10 +62,10 @@ func (l kitexLink) with(options ...client.Option) kitexLink {
 	return l
 }
 
-// serve starts a server, and returns the options for its client.
+// serve starts a Kitex server that runs handler, and returns the options that a client needs to call it.
 func (l kitexLink) serve(handler action) []client.Option {
-	// The server runs until the process ends. Kitex needs a second or more to stop, and its poller then closes the
-	// listener's descriptor twice, which can hit a connection of a later test.
+	// The server is never stopped. Kitex needs a second or more to stop, and its poller then closes the listener's file
+	// descriptor twice. The second close could hit a connection of a later test that has reused the descriptor.
 	address, _ := serveKitex(func(options ...server.Option) server.Server {
 		if !l.noServerSuite {
 			options = append(options, server.WithSuite(qiaokitex.ServerSuite{}))
@@ -88,7 +88,8 @@ func (l kitexLink) start(t *testing.T, handler action) action {
 		c := stock.MustNewClient("stock", append(options, client.WithTransportProtocol(transport.TTHeader))...)
 		return func(ctx context.Context) error { return c.Take(ctx, "lamp", 1) }
 	}
-	if l.protocol == "Protobuf" { // restores Kitex's default, which the generated client replaces because Watch is a stream
+	if l.protocol == "Protobuf" {
+		// Restore Kitex's default transport. The generated client replaces it, because the method Watch is a stream.
 		options = append(options, client.WithTransportProtocol(transport.PurePayload))
 	}
 	c := probe.MustNewClient("probe", options...)
@@ -162,7 +163,8 @@ func TestKitexBusinessError(t *testing.T) {
 			assert.EqualValues(t, 402, status.BizStatusCode())
 			return nil
 		})
-		if l.protocol == "gRPC" { // Kitex's client drops the headers of this reply
+		if l.protocol == "gRPC" {
+			// Kitex's gRPC client drops the headers of a reply with a business error, so the receipt is lost.
 			f.expect(tm.ErrMismatch, 0, f.acceptError(call))
 		} else {
 			f.expect(nil, 1, f.acceptError(call))
@@ -180,7 +182,7 @@ func TestKitexThriftException(t *testing.T) {
 func TestKitexTimeout(t *testing.T) {
 	eachProtocol(t, func(t *testing.T, f fixture, l kitexLink) {
 		handler, awaitWrite := f.stall()
-		// On a busy machine, the time-out could otherwise prevent the request.
+		// On a busy machine, the timeout could expire before the request is sent. alwaysSend prevents that.
 		alwaysSend := func(next endpoint.Endpoint) endpoint.Endpoint {
 			return func(ctx context.Context, args, result any) error {
 				return next(context.WithoutCancel(ctx), args, result)
@@ -206,7 +208,8 @@ func TestKitexFallback(t *testing.T) {
 	f.expect(tm.ErrMismatch, 0, l.start(t, f.takeAnd(returns(errRefused))))
 }
 
-// The adapter's middleware sees a success, but the caller gives up before it gets the reply.
+// The adapter's middleware sees a successful reply, but the caller gives up before the reply reaches it. The handler's
+// work must not be committed.
 func TestKitexReplyThatComesTooLate(t *testing.T) {
 	eachProtocol(t, func(t *testing.T, f fixture, l kitexLink) {
 		f.expect(tm.ErrMismatch, 0, f.ignoreError(func(ctx context.Context) error {
@@ -243,7 +246,8 @@ func isRetry(info rpcinfo.RPCInfo) bool {
 	return tagged
 }
 
-// Both requests write and succeed. The slower reply arrives after the call has returned, but before the commit.
+// Both the original request and the backup request write and succeed. The slower reply arrives after the call has
+// returned, but before the commit.
 func TestKitexBackupRequest(t *testing.T) {
 	eachProtocol(t, func(t *testing.T, f fixture, l kitexLink) {
 		var attempts sync.WaitGroup

@@ -30,10 +30,10 @@ func TestMain(m *testing.M) {
 
 func TestShop(t *testing.T) { demotest.Run(t, start) }
 
-// action is a handler, a call of a handler, or the function of a transaction.
+// action is the common signature of a handler, a remote call of a handler, and the body of a global transaction.
 type action = func(context.Context) error
 
-// link starts a server for a handler, and returns a function that calls it.
+// link starts a server that runs handler, and returns a function that calls the handler through that server.
 type link func(t *testing.T, handler action) action
 
 var links = map[string]link{
@@ -45,7 +45,7 @@ var links = map[string]link{
 	"net/http to Hertz": func(t *testing.T, h action) action { return netHTTPCall(hertzServer(t, h)) },
 }
 
-// fixture has a coordinator, and a stock of lamps under preset 2.
+// fixture holds a coordinator and a database with a stock of lamps. Its client uses preset 2.
 type fixture struct {
 	t   *testing.T
 	env *demo.Env
@@ -72,7 +72,8 @@ func (f fixture) takeAnd(next action) action {
 	}
 }
 
-// expect runs fn in a transaction, and checks its error and the number of lamps that it has taken in the end.
+// expect runs fn in a global transaction, and waits until the transaction has ended. It checks that the transaction's
+// error matches want, and that the stock has decreased by the given number of lamps.
 func (f fixture) expect(want error, lamps int, fn action) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), time.Minute)
@@ -91,7 +92,7 @@ func (f fixture) expect(want error, lamps int, fn action) {
 	assert.Equal(f.t, lamps, before.InStock-after.InStock, "lamps taken")
 }
 
-// ignoreError makes a call that must fail, and goes on as a fallback would.
+// ignoreError wraps a call that must fail. The wrapper returns nil, like an application that has a fallback.
 func (f fixture) ignoreError(call action) action {
 	return func(ctx context.Context) error {
 		assert.Error(f.t, call(ctx))
@@ -183,7 +184,8 @@ func TestTransactionDoesNotLeakIntoOtherCalls(t *testing.T) {
 	})
 }
 
-// A TCC cancel is in no transaction, but its callee must not wait for that transaction's locks.
+// A TCC cancel function runs outside of any transaction. Its calls must still identify the transaction that is being
+// cancelled, so that the called service does not wait for that transaction's locks.
 func TestCallFromPhaseTwoNamesItsTransaction(t *testing.T) {
 	eachLink(t, func(t *testing.T, _ fixture, serve link) {
 		const x = "127.0.0.1:1:42"
@@ -202,7 +204,8 @@ func TestMalformedXIDIsRefused(t *testing.T) {
 	})
 }
 
-// stall returns a handler that takes a lamp and then blocks until the test ends, and a function that waits for that write.
+// stall returns a handler that takes a lamp and then blocks until the test ends. It also returns a function that waits
+// until the handler has taken the lamp.
 func (f fixture) stall() (handler action, awaitWrite func()) {
 	written := make(chan error, 1)
 	handler = func(ctx context.Context) error {
@@ -220,7 +223,7 @@ func (f fixture) stall() (handler action, awaitWrite func()) {
 	}
 }
 
-// inTurn returns a handler that uses each of handlers for one request.
+// inTurn returns a handler that passes the first request to handlers[0], the second to handlers[1], and so on.
 func inTurn(handlers ...action) action {
 	var requests atomic.Int32
 	return func(ctx context.Context) error { return handlers[requests.Add(1)-1](ctx) }

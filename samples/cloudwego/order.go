@@ -84,6 +84,7 @@ func (s *orderService) place(ctx context.Context, in orderRequest) error {
 	})
 }
 
+// take asks the stock service to remove the ordered items. It returns errRefused if the stock is too low.
 func (s *orderService) take(ctx context.Context, in orderRequest) error {
 	err := s.stock.Take(ctx, in.Item, in.Quantity)
 	if _, ok := errors.AsType[*shop.OutOfStock](err); ok {
@@ -92,6 +93,7 @@ func (s *orderService) take(ctx context.Context, in orderRequest) error {
 	return err
 }
 
+// debit asks the account service to charge the customer. It returns errRefused if the balance is too low.
 func (s *orderService) debit(ctx context.Context, in orderRequest) error {
 	var form protocol.Args
 	form.Set("customer", in.Customer)

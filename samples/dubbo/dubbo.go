@@ -62,6 +62,7 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 	if err := listener.Close(); err != nil { // dubbo-go takes a port number, not a listener
 		return at, err
 	}
+
 	srv, err := server.NewServer(
 		server.SetServerApplication(application()),
 		server.WithServerProtocol(option.(protocol.ServerOption), protocol.WithIp("127.0.0.1"), protocol.WithPort(port)),
@@ -76,6 +77,7 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 			return at, fmt.Errorf("publish %s: %w", name, err)
 		}
 	}
+
 	// dubbo-go creates the protocol on first use, without a lock. Create it here, so that the server's goroutine does
 	// not race with clients.
 	extension.GetProtocol(at.protocol)

@@ -13,10 +13,11 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	_ = os.Getenv("QIAO_TEST_TREE") // testenv.UsesTree, without the packages that testenv needs
+	// This does the same as testenv.UsesTree, without importing the packages that testenv needs.
+	_ = os.Getenv("QIAO_TEST_TREE")
 	quiet()
-	// The answer to a heartbeat and that to a call write one field of dubbo-go without a lock,
-	// which the race detector reports: the first heartbeat is later than any test.
+	// In dubbo-go, the reply to a heartbeat and the reply to a call write the same field without a lock, and the race
+	// detector reports that. Delay the first heartbeat until all tests have ended.
 	server := getty.GetDefaultServerConfig()
 	client := getty.GetDefaultClientConfig()
 	server.HeartbeatPeriod, client.HeartbeatPeriod = "14m", "14m"
@@ -25,7 +26,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// Each protocol once in a process: dubbo-go never forgets an interface that it has
+// Each protocol can be tested only once in a process, because dubbo-go never unregisters an interface that it has
 // served.
 
 func TestOverDubbo(t *testing.T) {
@@ -35,7 +36,7 @@ func TestOverDubbo(t *testing.T) {
 	assert.Contains(t, out.String(), "consistent: yes")
 }
 
-// As a reader runs it, with a coordinator of its own, built from this checkout.
+// This test runs the sample as a user would: the sample builds a coordinator from this checkout and starts it.
 func TestOverTriple(t *testing.T) {
 	var out bytes.Buffer
 	require.NoError(t, start(t.Context(), &out, "triple", ""), &out)

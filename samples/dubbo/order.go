@@ -72,12 +72,15 @@ func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err 
 	if rpc != "dubbo" && rpc != "triple" {
 		return fmt.Errorf("--rpc %q: want dubbo or triple", rpc)
 	}
+
 	qiaodubbo.Register(qiaodubbo.Config{})
 	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "dubbo-sample", Preset: 2})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.Close(context.WithoutCancel(ctx))) }()
+
+	// The ordinary connections in plainDBs do not take part in global transactions.
 	plain := make(map[string]*sql.DB)
 	for name, ddl := range databases {
 		db, err := create(ctx, filepath.Join(dir, name+".db"), ddl)
@@ -91,6 +94,7 @@ func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err 
 	if err != nil {
 		return err
 	}
+
 	if err := o.place(ctx, 1, 7); err != nil {
 		return fmt.Errorf("order 1: %w", err)
 	}
@@ -119,6 +123,7 @@ func wire(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir 
 	if err != nil {
 		return nil, err
 	}
+
 	at, err := serve(rpc, map[string]any{stockInterface: &Stock{stockDB}, pointsInterface: points})
 	if err != nil {
 		return nil, err

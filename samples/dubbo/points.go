@@ -31,6 +31,8 @@ func newPoints(ctx context.Context, c rm.Coordinator, db *sql.DB) (*Points, erro
 	if err != nil {
 		return nil, err
 	}
+	// change returns a phase of the action. The phase adds the grant's points, multiplied by the given factors, to the
+	// columns pending and total.
 	change := func(pending, total int32) func(context.Context, *sql.Tx, grant) error {
 		return func(ctx context.Context, tx *sql.Tx, g grant) error {
 			_, err := tx.ExecContext(ctx, "UPDATE points SET pending = pending + ?, total = total + ? WHERE customer = ?",

@@ -72,6 +72,7 @@ func (s *orderService) place(ctx context.Context, in orderRequest) error {
 	})
 }
 
+// take asks the stock service to remove the ordered items. It returns errRefused if the stock is too low.
 func (s *orderService) take(ctx context.Context, in orderRequest) error {
 	_, err := shoppb.NewStockClient(s.stock.Conn()).Take(ctx, &shoppb.Taking{Item: in.Item, Quantity: in.Quantity})
 	if status.Code(err) == codes.FailedPrecondition {
@@ -80,6 +81,7 @@ func (s *orderService) take(ctx context.Context, in orderRequest) error {
 	return err
 }
 
+// debit asks the account service to charge the customer. It returns errRefused if the balance is too low.
 func (s *orderService) debit(ctx context.Context, in orderRequest) error {
 	request := debitRequest{in.Customer, in.Quantity * demo.Price}
 	response, err := s.account.Do(ctx, http.MethodPost, s.accountURL+"/debit", request)
@@ -87,8 +89,8 @@ func (s *orderService) debit(ctx context.Context, in orderRequest) error {
 		return err
 	}
 	defer response.Body.Close()
-	switch response.StatusCode {
 	// httpc does not turn an HTTP status into an error. Without this check, an unpaid order would commit.
+	switch response.StatusCode {
 	case http.StatusOK:
 		return nil
 	case http.StatusUnprocessableEntity:

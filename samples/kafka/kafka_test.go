@@ -19,7 +19,7 @@ var neighbours = flag.Bool("neighbours", false, "run on a real Kafka, which Mave
 
 const (
 	classpathVariable = "QIAO_TEST_KAFKA"
-	broker            = "127.0.0.1:9092" // in the test's own network namespace
+	broker            = "127.0.0.1:9092" // a fixed port is safe, because the test has its own network namespace
 	brokerConfig      = `process.roles=broker,controller
 node.id=1
 listeners=PLAINTEXT://` + broker + `,CONTROLLER://127.0.0.1:9093
@@ -43,7 +43,7 @@ func startKafka(t *testing.T) *kgo.Client {
 	require.NoError(t, server.Start())
 	t.Cleanup(func() {
 		require.NoError(t, server.Process.Kill())
-		_ = server.Wait() // it was killed
+		_ = server.Wait() // the error only says that the process was killed
 	})
 	kafka, err := kgo.NewClient(kgo.SeedBrokers(broker), kgo.AllowAutoTopicCreation())
 	require.NoError(t, err)

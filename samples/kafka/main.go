@@ -67,6 +67,7 @@ func run(ctx context.Context, o options) (map[string][]string, error) {
 	if err := kafka.Ping(ctx); err != nil {
 		return nil, fmt.Errorf("%w: start Kafka, or name it with --broker", err)
 	}
+
 	dir, err := os.MkdirTemp("", "qiao-kafka-")
 	if err != nil {
 		return nil, err
@@ -104,5 +105,5 @@ func run(ctx context.Context, o options) (map[string][]string, error) {
 		}
 	}
 	log.Printf("%d orders are placed; waiting for their messages in the topic %s", placed, topic)
-	return writeLetters(ctx, kafka, dir, 2*placed)
+	return writeLetters(ctx, kafka, dir, 2*placed) // each order has a receipt and a reminder
 }

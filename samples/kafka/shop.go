@@ -32,6 +32,7 @@ type orders struct {
 	topic  string
 }
 
+// openOrders creates the orders database with its undo and outbox tables, and opens it for global transactions.
 func openOrders(ctx context.Context, c *client.Client, dir, topic string) (*orders, error) {
 	dsn := sqliteDSN(dir, "orders.db")
 	plain, err := sql.Open("sqlite", dsn)
@@ -39,10 +40,14 @@ func openOrders(ctx context.Context, c *client.Client, dir, topic string) (*orde
 		return nil, err
 	}
 	_, err = plain.ExecContext(ctx, "CREATE TABLE orders (id INTEGER PRIMARY KEY)")
-	err = errors.Join(err, datasource.CreateUndoTable(ctx, plain, schema.SQLite), outbox.CreateDelayedTables(ctx, plain, "sqlite"), plain.Close())
+	err = errors.Join(err,
+		datasource.CreateUndoTable(ctx, plain, schema.SQLite),
+		outbox.CreateDelayedTables(ctx, plain, "sqlite"),
+		plain.Close())
 	if err != nil {
 		return nil, err
 	}
+
 	o := &orders{client: c, topic: topic}
 	o.db, err = datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	if err != nil {
@@ -81,8 +86,8 @@ func (o *orders) place(ctx context.Context, id int) error {
 	})
 }
 
-// writeLetters is the consuming service. It stores one letter for each message. After n messages, it returns the
-// letters by order ID.
+// writeLetters is the consuming service. It stores one letter for each message, and returns the letters by order ID.
+// remaining is the number of messages to wait for.
 func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, n int) (map[string][]string, error) {
 	db, err := sql.Open("sqlite", sqliteDSN(dir, "letters.db"))
 	if err != nil {

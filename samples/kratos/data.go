@@ -5,7 +5,7 @@ import (
 	"database/sql"
 )
 
-// update runs a statement, and returns the error refusal if no row was changed.
+// updateOrRefuse runs a statement, and returns the error refusal if no row was changed.
 //
 // Kratos has no SQL layer of its own. A service's data layer uses the *sql.DB from datasource.Open, directly or through
 // an ORM.

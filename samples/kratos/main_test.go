@@ -14,7 +14,8 @@ import (
 
 func TestShop(t *testing.T) { demotest.Run(t, start) }
 
-// Kratos by itself answers with the first error of its own type that it finds.
+// Without the middleware, Kratos would reply with the first Kratos error that it finds among the joined errors. Here
+// that is errNoMoney, which would hide the failed rollback.
 func TestAFailedRollbackIsNotReportedAsARefusal(t *testing.T) {
 	_, err := transactionErrors(func(context.Context, any) (any, error) {
 		return nil, errors.Join(errNoMoney, tm.ErrLockConflict, tm.ErrHeuristic)

@@ -63,10 +63,11 @@ func (b books) check(customers []*customer) error {
 			faults = append(faults, fmt.Errorf("%s of %s was done %d times", e.action, e.subject, times))
 		}
 	}
+
 	sold := 0
 	for _, c := range customers {
 		id := c.order.ID
-		want := 0
+		want := 0 // how many reservations, parcels and payments the order should keep
 		if c.status.State == sagalog.StateSucceeded {
 			want = 1
 			sold += c.order.Quantity
@@ -84,6 +85,7 @@ func (b books) check(customers []*customer) error {
 			}
 		}
 	}
+
 	if b.available+sold != initialStock {
 		faults = append(faults, fmt.Errorf("%d lamps are available and %d sold, but there were %d", b.available, sold, initialStock))
 	}

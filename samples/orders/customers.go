@@ -70,8 +70,8 @@ func playOrder(ctx context.Context, s scenario, replicas []string, expiry time.D
 
 func place(ctx context.Context, c *customer) { c.request(ctx, "/orders", c.order, &c.status) }
 
-// awaitEnd waits until the order has ended. It does so by repeating the order's POST, which can wait for the result on
-// any replica.
+// awaitEnd waits until the order has ended, or until a request has failed and set c.err. It waits by repeating the
+// order's POST, which can wait for the result on any replica.
 func awaitEnd(ctx context.Context, c *customer) {
 	for c.err == nil {
 		c.request(ctx, "/orders?wait=3s", c.order, &c.status)
@@ -118,8 +118,10 @@ func placeAndSleepUntilExpiry(ctx context.Context, c *customer) {
 	sleep(ctx, time.Until(target))
 }
 
-// request posts body to the replicas in turn until one responds, and decodes the response into answer. It backs off
+// request posts body to the replicas in turn until one responds, and decodes the response into reply. It backs off
 // between attempts, because immediate retries would keep overloaded replicas from recovering.
+//
+// request stores a failure in c.err, and does nothing if c.err is already set.
 func (c *customer) request(ctx context.Context, path string, body, answer any) {
 	pause := 50 * time.Millisecond
 	for c.err == nil {

@@ -101,6 +101,7 @@ func report(ctx context.Context, out io.Writer, servicesDB *sql.DB, replica stri
 	if err != nil {
 		return err
 	}
+
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "ORDER\tSTATE\tPAYMENTS\tREFUNDS\tREASON")
 	for i, c := range customers {
@@ -110,6 +111,7 @@ func report(ctx context.Context, out io.Writer, servicesDB *sql.DB, replica stri
 		return err
 	}
 	fmt.Fprintln(out)
+
 	for _, state := range []sagalog.State{sagalog.StateRunning, sagalog.StateSucceeded, sagalog.StateUndone} {
 		listed, err := listOrders(ctx, replica, state)
 		if err != nil {

@@ -34,14 +34,14 @@ var (
 )
 
 const (
-	// runMain is the first argument with which the test program acts as the sample's program.
+	// runMain is the first command-line argument that makes the test binary run the sample's main function.
 	runMain = "run-main"
 
 	testExpiry = 2 * time.Second
 	testLease  = 2 * time.Second
 	// orderInterval is the time between the arrivals of two customers.
 	orderInterval = 70 * time.Millisecond
-	// patience bounds the wait for events that must happen. It only matters when the test fails.
+	// eventTimeout limits the wait for events that must happen. It only matters when the test fails.
 	patience = 3 * time.Minute
 )
 
@@ -67,7 +67,7 @@ func TestBooksStayExactThroughFaults(t *testing.T) {
 }
 
 func playThroughFaults(t *testing.T, driver string, newDatabase func(testing.TB) string) {
-	// A round of faults takes about 15 seconds, and so does the arrival of 15 orders of each scenario.
+	// One round of faults takes about 15 seconds. In that time, 15 orders of each scenario arrive.
 	rounds := 1
 	if *long {
 		rounds = 5
@@ -129,7 +129,8 @@ func playThroughFaults(t *testing.T, driver string, newDatabase func(testing.TB)
 	logOutcomes(t, customers)
 }
 
-// checkLog checks that every saga has ended as its customer was told, and that no signal still waits for its saga.
+// checkLog checks that the saga log has the same outcome for every order as its customer received, and that no signal
+// still waits for its saga to be stored.
 func checkLog(t *testing.T, logDB *sql.DB, replica string, customers []*customer) {
 	for _, state := range []sagalog.State{
 		sagalog.StateRunning, sagalog.StateSucceeded, sagalog.StateUndone, sagalog.StateHalted, sagalog.StateUndoFailed,
@@ -140,7 +141,7 @@ func checkLog(t *testing.T, logDB *sql.DB, replica string, customers []*customer
 	}
 	for s, err := range sagalog.List(t.Context(), sagalog.Config{DB: logDB}, sagalog.Filter{UnreadSignals: true}) {
 		require.NoError(t, err)
-		// A replica may have been killed after it stored a late signal. The webhook was then repeated, and refused.
+		// A replica may have been killed after it stored a late signal. The repeated webhook was then refused.
 		t.Logf("order %s lists unread signals, which the books must account for: %v", s.BusinessKey, s.UnreadSignals)
 	}
 	early, err := sagalog.EarlySignals(t.Context(), sagalog.Config{DB: logDB}, "")
@@ -191,7 +192,8 @@ func (g *lossyGateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rand.N(4) > 0 {
 		g.services.ServeHTTP(httptest.NewRecorder(), r)
 	}
-	// Go's HTTP client would repeat a step after a broken connection by itself, so send an error that reaches the saga.
+	// After a broken connection, Go's HTTP client would repeat the request by itself. Reply with an error status
+	// instead, so that the failure reaches the saga.
 	http.Error(w, "the test has dropped this call or its answer", http.StatusBadGateway)
 }
 
@@ -210,7 +212,7 @@ func (g *lossyGateway) shouldFail(r *http.Request) bool {
 	return !failedBefore
 }
 
-// fleet is three replica processes. A replacement listens on the address of the process that it replaces.
+// fleet manages three replica processes. A replacement listens on the address of the process that it replaces.
 type fleet struct {
 	t        *testing.T
 	random   *rand.Rand
@@ -275,7 +277,7 @@ func (f *fleet) varyLatency() {
 	f.relay.SetDelay(time.Duration(10+f.random.IntN(11)) * time.Millisecond)
 }
 
-// deploy replaces each replica in turn with one that has a new node name.
+// deploy performs a rolling deployment: it replaces each replica in turn with a process that has a new node name.
 func (f *fleet) deploy() {
 	for i, p := range f.replicas {
 		require.False(f.t, p.Ended(), "%s has ended by itself", p.Name)
@@ -287,8 +289,9 @@ func (f *fleet) deploy() {
 	}
 }
 
-// kill ends a replica with SIGKILL. A replacement with the same node name resumes its sagas at once. Otherwise the
-// replicas take them over when its lease has expired.
+// kill ends a random replica with SIGKILL, and starts a replacement. If keepName is true, the replacement has the same
+// node name and resumes the sagas immediately. Otherwise the replicas take the sagas over when the killed replica's
+// lease has expired.
 func (f *fleet) kill(keepName bool) {
 	i := f.random.IntN(len(f.replicas))
 	require.False(f.t, f.replicas[i].Ended(), "%s has ended by itself", f.replicas[i].Name)
@@ -300,7 +303,8 @@ func (f *fleet) kill(keepName bool) {
 	}
 }
 
-// freeze stops a replica for one to two leases. It then continues with sagas that the others may have taken over.
+// freeze suspends a random replica for one to two lease periods. When the replica resumes, it continues with sagas that
+// other replicas may have taken over.
 func (f *fleet) freeze() {
 	pid := f.replicas[f.random.IntN(len(f.replicas))].PID()
 	require.NoError(f.t, testenv.StopProcess(pid))

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// TestOneReplica sends the README's requests to a replica that runs the services itself, and restarts it with another
-// expiry while an order waits.
+// TestOneReplica sends the README's requests to a replica that runs the services in its own process. It restarts the
+// replica with a different expiry while an order waits for its payment.
 func TestOneReplica(t *testing.T) {
 	for name, newDatabase := range map[string]func(testing.TB) string{"PostgreSQL": testenv.PostgreSQL, "MariaDB": testenv.MariaDB} {
 		t.Run(name, func(t *testing.T) {

@@ -48,6 +48,7 @@ func openServices(ctx context.Context, db *sql.DB, driver string) (*services, er
 			return nil, fmt.Errorf("create the services' tables: %w", err)
 		}
 	}
+
 	newFence := fence.New
 	if driver == "pgx" {
 		newFence = fence.NewPostgreSQL

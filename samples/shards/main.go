@@ -40,6 +40,7 @@ func main() {
 	}
 }
 
+// run makes two transfers between the shards in dsns. If dsns is empty, it uses two temporary SQLite files.
 func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 	cfg := datasource.Config{Driver: "mysql", Dialect: datasource.MySQL}
 	if len(dsns) == 0 {
@@ -56,6 +57,7 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 	if len(dsns) != 2 {
 		return errors.New("give two DSNs or none, after any flag: see --help")
 	}
+
 	coordinator, err := servertest.NewServer()
 	if err != nil {
 		return err
@@ -72,6 +74,7 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 			_ = db.Close()
 		}
 	}()
+
 	for shard, dsn := range dsns {
 		cfg.DSN = dsn
 		if err := migrate(ctx, cfg, uint(shard)); err != nil {
@@ -83,6 +86,7 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 		}
 		bank.Shards = append(bank.Shards, db)
 	}
+
 	if err := show(ctx, out, asJSON, bank, transfer{From: 0, To: 1, Amount: 30}); err != nil {
 		return err
 	}
@@ -108,6 +112,7 @@ func migrate(ctx context.Context, cfg datasource.Config, shard uint) error {
 	return datasource.CreateUndoTable(ctx, db, cfg.Dialect)
 }
 
+// transfer describes a transfer and its result, for the program's output.
 type transfer struct {
 	From     uint   `json:"from"`
 	To       uint   `json:"to"`

@@ -109,12 +109,12 @@ func named(java []string) []string {
 	return java
 }
 
-// programsVariable is the environment variable in which isolate passes the built programs, as JSON, to the process
-// inside the network namespace. That process cannot build them itself, because it cannot download anything.
+// programsVariable is the environment variable in which rerunIsolated passes the built programs, as JSON, to the
+// process inside the network namespace. That process cannot build them itself, because it cannot download anything.
 const programsVariable = "QIAO_SHOP_PROGRAMS"
 
-// perform builds the programs and runs the shop's scripted orders with them. If the shop needs a network namespace,
-// perform runs a second time inside it, and then finds the programs in programsVariable.
+// buildAndRun builds the programs and runs the shop's scripted orders with them. If the shop needs a network namespace,
+// buildAndRun runs a second time inside it, and then finds the programs in programsVariable.
 func perform(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
 	if built := os.Getenv(programsVariable); built != "" {
 		if err := json.Unmarshal([]byte(built), &cfg.Programs); err != nil {
@@ -125,6 +125,7 @@ func perform(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
 		}
 		return show(cmd.Context(), cfg, asJSON, cmd.OutOrStdout(), cmd.ErrOrStderr())
 	}
+
 	if err := cfg.Check(); err != nil {
 		return err
 	}
@@ -165,7 +166,7 @@ func isolate(cmd *cobra.Command, cfg play.Config) error {
 	return err
 }
 
-// show runs the scripted orders and prints their progress to out. With asJSON, the progress goes to notes, and out
+// runStory runs the scripted orders and prints their progress to out. With asJSON, the progress goes to errOut, and out
 // receives only the final report.
 func show(ctx context.Context, cfg play.Config, asJSON bool, out, notes io.Writer) error {
 	cfg.Out = out

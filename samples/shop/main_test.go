@@ -39,7 +39,7 @@ func TestCommandLinesThatAreWrong(t *testing.T) {
 	}
 }
 
-// The tests' own program is the one that runs a service.
+// The tests start this test binary again to run the shop's services. The first argument selects that role.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "service" {
 		main()
@@ -52,7 +52,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The report is one JSON object, and the story goes elsewhere.
+// With --json, standard output has only the report, as one JSON object. The progress goes to standard error.
 func TestTheReportAsJSON(t *testing.T) {
 	programs, err := json.Marshal(play.Programs{
 		Coordinator: []string{testenv.QiaoProgram(t), "child", "server"}, Go: []string{os.Args[0], "service"},
@@ -72,7 +72,7 @@ func TestTheReportAsJSON(t *testing.T) {
 	assert.Contains(t, notes.String(), "consistent: yes")
 }
 
-// neverEnding is a standard input that a parent holds open.
+// neverEnding simulates a standard input that the parent process keeps open.
 type neverEnding struct{}
 
 func (neverEnding) Read([]byte) (int, error) { select {} }

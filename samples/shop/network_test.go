@@ -18,18 +18,20 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// network puts an nginx before each service. It has two routes to the service, and repeats on the second what fails on the first.
+// network puts an nginx in front of each service. nginx has two routes to the service: when a request fails on the
+// first route, nginx repeats it on the second.
 type network struct {
 	t      *testing.T
 	faulty bool
 
 	calls, repeats atomic.Int64 // requests on the first and on the second route
-	lostReplies    atomic.Int64 // of calls that had succeeded
-	lateRequests   atomic.Int64 // delivered after nginx had given up on them
+	lostReplies    atomic.Int64 // dropped replies of calls that had succeeded
+	lateRequests   atomic.Int64 // requests that were delivered after nginx had given up on them
 	late           sync.WaitGroup
 }
 
-// via is for play.Crowd.Via.
+// via starts an nginx in front of the service at the given address, and returns the address of nginx. It is the
+// function for play.Crowd.Via.
 func (n *network) via(service string) string {
 	n.t.Cleanup(n.late.Wait)
 	first := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -59,7 +61,8 @@ func (n *network) via(service string) string {
 		}`, first.Listener.Addr(), second.Listener.Addr()))
 }
 
-// forward passes a call on. It breaks the connection if the service is down, or to lose the reply.
+// forward passes a call to the service. It breaks the connection if the service is down. On a faulty network it also
+// breaks the connection after a successful call if lose is true, so that the reply is lost.
 func (n *network) forward(w http.ResponseWriter, r *http.Request, service string, lose bool) {
 	reply, err := http.DefaultTransport.RoundTrip(n.copyFor(r, service))
 	if err != nil {
@@ -72,10 +75,11 @@ func (n *network) forward(w http.ResponseWriter, r *http.Request, service string
 	}
 	maps.Copy(w.Header(), reply.Header)
 	w.WriteHeader(reply.StatusCode)
-	_, _ = io.Copy(w, reply.Body) // nginx notices a short body
+	_, _ = io.Copy(w, reply.Body) // if the copy fails, nginx notices the truncated body
 }
 
-// delay breaks the connection, and delivers the request later, so that it races with its repetition and with the commit.
+// delay breaks the connection, and delivers the request later. The late request then races with nginx's retry and with
+// the commit.
 func (n *network) delay(r *http.Request, service string) {
 	request := n.copyFor(r, service)
 	n.late.Go(func() {
@@ -88,7 +92,7 @@ func (n *network) delay(r *http.Request, service string) {
 	panic(http.ErrAbortHandler)
 }
 
-// copyFor returns a copy of r for the service. It outlives r's connection.
+// copyFor returns a copy of r that is addressed to the service. The copy stays usable after r's connection has closed.
 func (n *network) copyFor(r *http.Request, service string) *http.Request {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {

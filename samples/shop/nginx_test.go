@@ -60,18 +60,19 @@ func TestBehindNginx(t *testing.T) {
 	}
 }
 
-// nginxRun is a run of the shop behind nginx.
+// nginxRun holds the settings and the results of one run of the shop behind nginx.
 type nginxRun struct {
 	qiao, mode        string
 	faulty, unchecked bool
 
-	// What Qiao has reported:
+	// inspect fills the remaining fields with Qiao's reports.
 	hazards float64
 	doctor  string
-	logs    map[string]string // by process
+	logs    map[string]string // by process name
 }
 
-// run returns the verdict on the books, which are also compared with what each customer was told.
+// run places the orders, and returns the result of the final audit. The audit also compares the databases with the
+// response that each customer received.
 func (r *nginxRun) run(t *testing.T) error {
 	var out strings.Builder
 	n := &network{t: t, faulty: r.faulty}
@@ -91,7 +92,8 @@ func (r *nginxRun) run(t *testing.T) error {
 		"nginx retries":  n.repeats.Load(),
 		"client retries": int64(strings.Count(r.logs["order"], retried)),
 	}
-	if r.mode != "xa" { // there the first call's branch keeps the row from its repetition
+	// Under XA, the branch of the first call keeps the row locked, so a repeated call cannot succeed.
+	if r.mode != "xa" {
 		faults["successful client retries"] = int64(strings.Count(r.logs["order"], retried+"<nil>"))
 	}
 	_, books, _ := strings.Cut(out.String(), "\n\n")
@@ -109,12 +111,13 @@ func (r *nginxRun) run(t *testing.T) error {
 }
 
 func (r *nginxRun) inspect(t *testing.T, coordinator, dir string) {
-	t.Cleanup(func() { // the shop keeps its files when the books differ
+	t.Cleanup(func() { // the shop does not remove its files if the books are inconsistent
 		if !t.Failed() {
 			assert.NoError(t, os.RemoveAll(dir))
 		}
 	})
-	findings, _ := exec.CommandContext(t.Context(), r.qiao, "doctor", "--server", coordinator).CombinedOutput() // a finding may fail it
+	// The error is ignored, because qiao doctor may exit with an error status when it has findings.
+	findings, _ := exec.CommandContext(t.Context(), r.qiao, "doctor", "--server", coordinator).CombinedOutput()
 	r.doctor += string(findings)
 	r.logs = map[string]string{}
 	for _, name := range append([]string{"coordinator"}, service.Names...) {

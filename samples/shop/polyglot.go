@@ -45,6 +45,7 @@ It needs Go, Python, pip, Node.js and npm.`,
 	return cmd
 }
 
+// runPolyglot builds the programs in Go, Python and TypeScript, and places the crowd's orders with them.
 func runPolyglot(cmd *cobra.Command, crowd play.Crowd) error {
 	bin, err := os.MkdirTemp("", "qiao-shop-bin-")
 	if err != nil {

@@ -23,7 +23,7 @@ func TestPolyglot(t *testing.T) {
 			testenv.Missing(t, tool, "apt-get install python3-pip npm")
 		}
 	}
-	programs, err := play.BuildPolyglot(t.Context(), play.Programs{ // which checks TypeScript's types
+	programs, err := play.BuildPolyglot(t.Context(), play.Programs{ // the build also type-checks the TypeScript code
 		Coordinator: []string{testenv.QiaoProgram(t), "child", "server"}, Go: []string{os.Args[0], "service"},
 		StartTimeout: testenv.StartTimeout,
 	})

@@ -10,9 +10,10 @@ import (
 )
 
 const (
-	// retryingService is the first argument with which the tests' program runs a service that repeats failed calls.
+	// retryingService is the first command-line argument that makes the test binary run a service that repeats failed
+	// calls.
 	retryingService = "retrying-service"
-	// retried is what that service logs before the error of a repeated call.
+	// retried is the prefix with which that service logs the error of a repeated call.
 	retried = "repeated a call: "
 )
 

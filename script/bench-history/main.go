@@ -45,6 +45,7 @@ func main() {
 	}
 }
 
+// openArchive opens the history's archive in the given kind of store. The caller must call release afterwards.
 func open(ctx context.Context, store, at string) (_ archive.Store, release func() error, err error) {
 	switch store {
 	case "embedded":
@@ -64,6 +65,7 @@ func open(ctx context.Context, store, at string) (_ archive.Store, release func(
 	return s.Archive(true), s.Close, nil
 }
 
+// measure records count transactions, searches for random business keys, and prints how long both took.
 func measure(ctx context.Context, blocks archive.Store, count int) error {
 	h := history.New(history.Config{Archive: blocks, Keep: 720 * time.Hour, MaxBytes: 4 << 30, Logger: slog.Default()})
 	h.Open()

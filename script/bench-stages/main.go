@@ -64,6 +64,8 @@ func main() {
 	}
 }
 
+// measure starts a cluster, puts its leader under load, and returns the costs per transaction. If profileDir is not
+// empty, the leader's profiles are kept there.
 func measure(o load.Options, profiles string) (*result, error) {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer cancel()
@@ -100,6 +102,7 @@ func measure(o load.Options, profiles string) (*result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := &result{Committed: report.Committed}
 	r.Bytes, err = traffic(leader, follower)
 	if err != nil {

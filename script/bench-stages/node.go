@@ -33,9 +33,9 @@ func serveNode(args []string) error {
 	return daemon.Run(context.Background(), loaded.Config, logger, daemon.Parts{OpenStore: daemon.OpenEmbedded})
 }
 
-// profile lets the parent process control profiling through standard input. One byte starts the profiles, and the next
-// byte saves them in dir. Each byte is echoed as an acknowledgement. profile returns when the input ends, which makes
-// the node exit, so no node outlives the benchmark.
+// serveProfileCommands lets the parent process control profiling through standard input. One byte starts the profiles,
+// and the next byte saves them in dir. Each byte is echoed as an acknowledgement. The function returns when the input
+// ends, which makes the node exit, so no node outlives the benchmark.
 func profile(dir string) error {
 	var cpu bytes.Buffer
 	command := make([]byte, 1)

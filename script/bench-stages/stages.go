@@ -38,7 +38,10 @@ var lockNames = map[string]string{
 }
 
 var (
+	// methodFrame matches a call of a Qiao method in pprof's output. Its groups are the package's directory, the
+	// receiver type, the file and the line number.
 	method = regexp.MustCompile(`qiao-tx/qiao/([\w/]+)\.\(\*(\w+)\)\S* (\S+\.go):(\d+)`)
+	// lockCall matches a line of source such as "s.mu.Lock()". Its groups are the mutex and the method.
 	lockOp = regexp.MustCompile(`^([\w.]+)\.(R?Lock|R?[uU]nlock)\(\)`)
 )
 

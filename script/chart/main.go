@@ -37,6 +37,7 @@ func main() {
 	}
 }
 
+// run checks and renders each example of the chart in the directory source, and writes the manifests to target.
 func run(source, target string) error {
 	examples, err := filepath.Glob(filepath.Join(source, "examples", "*.yaml"))
 	if err != nil || len(examples) == 0 {

@@ -19,7 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// A table that was there stays as it is. Without all of its columns nothing would work, so nobody is told that the database is ready.
+// Create does not change an existing table. If the table lacks columns, Qiao could not use it, so Create must fail
+// instead of reporting that the database is ready.
 func TestATableThatLacksColumns(t *testing.T) {
 	for table, scripts := range map[string]interface{ ReadFile(string) ([]byte, error) }{
 		"tcc_fence_log": tcc.Scripts, "qiao_outbox_relay": outbox.Scripts, "seata_state_inst": saga.Scripts,
@@ -58,7 +59,8 @@ func TestReplicasCreateTablesConcurrently(t *testing.T) {
 	}
 }
 
-// SQLite keeps the text of each table. xorm reads the columns from it, and takes a comment, UNIQUE or a line behind the key for one.
+// SQLite stores the text of each CREATE TABLE statement, and xorm parses that text to find the columns. It mistakes a
+// comment, a UNIQUE constraint or a line after the primary key for a column, so the scripts must not have them.
 func TestXormReadsTheTablesOfSQLite(t *testing.T) {
 	for _, scripts := range []interface{ ReadFile(string) ([]byte, error) }{at.Scripts, outbox.Scripts, tcc.Scripts} {
 		script, err := scripts.ReadFile("sqlite.sql")

@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The demo starts its own program as coordinator and as services.
+// The demo starts copies of its own program as the coordinator and the services. In a test, that program is the test
+// binary, so TestMain passes these commands to main.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && slices.Contains([]string{coordinatorCommand, serviceCommand}, os.Args[1]) {
 		main()
@@ -23,7 +24,8 @@ func TestDemo(t *testing.T) {
 	require.NoError(t, run(t.Context(), []string{"-orders", "100", "-concurrency", "4"}))
 }
 
-// A program that imports datasource/at and not datasource, as this one does, can open MySQL. Only the tag of make demo leaves the parser out.
+// A program that imports datasource/at without datasource, as the demo does, must still be able to open MySQL. Only the
+// build tag that "make demo" sets leaves out the MySQL parser.
 func TestTheParserOfMySQLIsLinkedUnlessLeftOut(t *testing.T) {
 	const parser = "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"
 	linked := func(tags string) []string {

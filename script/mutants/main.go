@@ -62,6 +62,7 @@ func run(ctx context.Context, words []string, out io.Writer) error {
 	return errors.Join(err, report(out, chosen, verdicts, time.Since(began)))
 }
 
+// filterByName returns the mutants whose names contain one of the words, or all mutants if there are no words.
 func choose(all []mutant, words []string) []mutant {
 	if len(words) == 0 {
 		return all

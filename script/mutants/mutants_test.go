@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 
 const root = "../.."
 
-// A mutant that does not fit its file any more is no mutant.
+// Every mutant in the lists must still apply to its source file, and must have a unique name.
 func TestTheListFitsTheSource(t *testing.T) {
 	all, err := load()
 	require.NoError(t, err)
@@ -33,14 +33,14 @@ func TestTheListFitsTheSource(t *testing.T) {
 	}
 }
 
-// One with a small package's tests; make mutants tries all. That the simulator sees such mistakes is for its own
-// tests to show.
+// This test runs only one mutant, whose suite is in a small package; "make mutants" runs them all. The simulator's own
+// tests show that it detects such bugs.
 func TestMutantsAreCaught(t *testing.T) {
 	testenv.Integration(t)
 	require.NoError(t, run(t.Context(), []string{"a finished transaction takes another Batch"}, t.Output()))
 }
 
-// What a suite saw is told in a few words: by the simulator, by a part of a test, by Go.
+// firstFailure summarizes a failed suite by the simulator's seed, by the name of a subtest, or by the panic message.
 func TestWhatASuiteSaw(t *testing.T) {
 	for output, want := range map[string]string{
 		"    sim_test.go:36: seed 7: 5 committed, 1 violations\n          at 3s: I1: committed twice\n        replay: go test\n--- FAIL: TestSeeds (0.1s)\n": "seed 7, 3s: I1: committed twice",
@@ -51,7 +51,7 @@ func TestWhatASuiteSaw(t *testing.T) {
 	}
 }
 
-// A change that no suite sees is reported.
+// A mutant that its suite does not catch must be reported.
 func TestSurvivorsAreReported(t *testing.T) {
 	testenv.Integration(t)
 	m := changeOf("mode.go", "package txn\n", "package txn // unchanged\n")
@@ -61,7 +61,7 @@ func TestSurvivorsAreReported(t *testing.T) {
 	require.ErrorContains(t, report(io.Discard, []mutant{m}, []verdict{v}, 0), m.name)
 }
 
-// A change that does not compile, or fits nowhere, shows nothing.
+// A mutant that does not compile or does not apply gets no verdict, and neither does a suite that runs no test.
 func TestNoVerdict(t *testing.T) {
 	testenv.Integration(t)
 	b := newBench(t)
@@ -78,7 +78,7 @@ func TestNoVerdict(t *testing.T) {
 func TestABusyMachineCatchesNothing(t *testing.T) {
 	const passes, fails = "", "--- FAIL: TestWaits (9s)\n"
 	for name, test := range map[string]struct {
-		runs   []string // with the mutant, without, and with it
+		runs   []string // the outputs with the mutant, without it, and with it again
 		caught bool
 	}{
 		"fails with the mutant only": {[]string{fails, passes, fails}, true},
@@ -114,7 +114,7 @@ func newBench(t *testing.T) *bench {
 	return &bench{root: root, dir: t.TempDir()}
 }
 
-// What is no list, or says too little, is refused with its place.
+// parse rejects a malformed or incomplete list, and its error names the file.
 func TestParse(t *testing.T) {
 	const whole = "# remark\n= m\nfile f.go\nsuite ./p -run T\n a\n-b\n+c\n"
 	all, err := parse("x", whole)

@@ -33,7 +33,7 @@ type bench struct {
 // verdict is the result of testing one mutant.
 type verdict struct {
 	caught bool
-	// by names the failure that caught the mutant, or says why it was not caught.
+	// detail names the failure that caught the mutant, or says why it was not caught.
 	by   string
 	took time.Duration
 }
@@ -109,6 +109,7 @@ func (b *bench) runOriginal(ctx context.Context, suite []string) (string, error)
 	return b.run(ctx, binary, suite)
 }
 
+// build compiles the tests of the package pkg to the file binary.
 func (b *bench) build(ctx context.Context, binary, pkg string, flags ...string) error {
 	build := exec.CommandContext(ctx, "go", slices.Concat([]string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary}, flags, []string{pkg})...)
 	build.Dir = b.root

@@ -20,6 +20,7 @@ func comparisons(commit string) []*suite {
 	}
 }
 
+// workingTree is the value of suite.tree for a suite that runs in the working tree itself.
 const workingTree = "."
 
 func (s *suite) isComparison() bool { return s.tree == workingTree }

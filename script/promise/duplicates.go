@@ -16,6 +16,7 @@ func leaveOutDuplicates(releases []*release, changedOnly bool) error {
 		dir string
 		fingerprint
 	}
+	// reasons holds the tests that are already covered elsewhere, each with the reason for leaving out its duplicates.
 	reasons := map[test]string{}
 	for _, r := range releases {
 		for _, s := range r.Suites {

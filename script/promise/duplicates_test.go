@@ -24,7 +24,7 @@ func Example() {
 	// Output: one
 }`
 
-// releaseWith returns a release whose package a has that source.
+// releaseWith returns a release with one package, named a, whose test file has the given source.
 func releaseWith(t *testing.T, commit, source string) *release {
 	tree := t.TempDir()
 	require.NoError(t, write(tree, "a/a_test.go", []byte(source)))

@@ -63,12 +63,13 @@ type declaration struct {
 	readsFiles bool
 }
 
-// declarations holds the declarations of a package's test files, under the names that namesOf returns.
+// declarations holds the declarations of a package's test files, under the names that declaredNames returns.
 type declarations map[string][]*declaration
 
 // reachableFrom returns the named declarations, and all declarations that they mention directly or indirectly.
 func (d declarations) reachableFrom(names ...string) map[*declaration]bool {
 	reached := map[*declaration]bool{}
+	// names is a work queue, which grows during the loop.
 	for i := 0; i < len(names); i++ {
 		for _, decl := range d[names[i]] {
 			if !reached[decl] {

@@ -131,7 +131,7 @@ func prepare(ctx context.Context, scratch string, o options) (releases []*releas
 			continue
 		}
 		r := &release{Commit: commit}
-		if commit == known[0] {
+		if commit == known[0] { // only the newest release is compared with the working tree
 			r.Suites = comparisons(commit)
 		}
 		if err := r.checkOut(ctx, filepath.Join(scratch, commit), o.packages); err != nil {

@@ -107,7 +107,8 @@ func TestInvalidEntriesAreRejected(t *testing.T) {
 	}
 }
 
-// inRepository changes to a repository whose release v1 is followed by uncommitted breaks.
+// inRepository changes the working directory to a new Git repository. It has a release v1, and uncommitted changes that
+// break compatibility with that release.
 func inRepository(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeAll := func(files map[string]string) {

@@ -54,6 +54,7 @@ func (r *release) checkOut(ctx context.Context, tree string, packages []string) 
 	if err := applyPatch(ctx, tree, stem+".patch"); err != nil {
 		return err
 	}
+
 	selected := func(dir string) bool { return len(packages) == 0 || matchPackage(dir, packages...) }
 	for dir, messages := range expected.Reworded {
 		if err := reword(tree, files, dir, messages); err != nil {
@@ -63,6 +64,8 @@ func (r *release) checkOut(ctx context.Context, tree string, packages []string) 
 			r.Reworded += len(messages)
 		}
 	}
+
+	// Add the black-box tests to their suites, and remove the other test files from the tree.
 	for _, name := range slices.DeleteFunc(files, isSupportFile) {
 		dir := path.Dir(name)
 		tests, external, err := declaredTests(filepath.Join(tree, name))
@@ -84,6 +87,7 @@ func (r *release) checkOut(ctx context.Context, tree string, packages []string) 
 			return err
 		}
 	}
+
 	if err := r.expect(expected); err != nil {
 		return fmt.Errorf("%s.yaml: %w", stem, err)
 	}
@@ -97,6 +101,7 @@ func isSupportFile(name string) bool {
 	return strings.Contains(name, "/testdata/") || !sample && !strings.HasSuffix(name, "_test.go")
 }
 
+// findSuite returns the suite of the package in dir, or nil if there is none.
 func (r *release) suite(dir string) *suite {
 	if i := slices.IndexFunc(r.Suites, func(s *suite) bool { return s.Package == dir }); i >= 0 {
 		return r.Suites[i]
@@ -104,6 +109,7 @@ func (r *release) suite(dir string) *suite {
 	return nil
 }
 
+// addTests adds tests to the suite of the package in dir, and creates the suite if necessary.
 func (r *release) add(tree, dir string, tests []string) {
 	s := r.suite(dir)
 	if s == nil {

@@ -21,6 +21,7 @@ type report struct {
 	json bool
 }
 
+// printSuite prints a suite's flaky and failed tests. As JSON, it prints all of the suite's results.
 func (p report) suite(s *suite) {
 	if p.json {
 		_ = json.NewEncoder(p.w).Encode(s)
@@ -34,6 +35,7 @@ func (p report) suite(s *suite) {
 	}
 }
 
+// printRelease prints a release's totals, and counts its expected differences and omitted tests by reason.
 func (p report) release(r *release) {
 	counts := map[string]int{"left out: white-box": r.WhiteBox, "reworded messages": r.Reworded}
 	for _, s := range r.Suites {

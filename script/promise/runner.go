@@ -70,6 +70,7 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 	}
 }
 
+// run runs one suite and records its results in s. It only compiles the package if there are no tests to run.
 func (r runner) run(ctx context.Context, s *suite) error {
 	goCommand := func(args ...string) ([]byte, error) {
 		cmd := command(ctx, filepath.Join(s.tree, s.Package), "go", args...)

@@ -41,6 +41,8 @@ func relocation(shared map[string]string) (*strings.Replacer, error) {
 		importPrefix+internal, importPrefix+releaseInternal, "../"+internal, "../"+releaseInternal)...), nil
 }
 
+// forwarderSource is the source of cmd/qiao in a combined tree. That program only runs the binary at currentBinaryPath.
+//
 //go:embed testdata/qiao.go
 var forwarder string
 
@@ -124,6 +126,7 @@ func copyPresent(ctx context.Context, tree string) error {
 	return nil
 }
 
+// writeFile writes the file name below tree, and creates its directory if necessary.
 func write(tree, name string, content []byte) error {
 	name = filepath.Join(tree, name)
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {

@@ -24,7 +24,7 @@ func (s source) archive(p platform, programs []string, dir string) error {
 	what := p.os + "_" + p.arch
 	top := strings.TrimSuffix(s.name(what, ""), ".")
 	var entries []entry
-	var files []string
+	var files []string // files[i] is the path from which entries[i] gets its content
 	for _, program := range programs {
 		files = append(files, program)
 		entries = append(entries, entry{path.Join(top, filepath.Base(program)), 0o755, nil})
@@ -40,6 +40,7 @@ func (s source) archive(p platform, programs []string, dir string) error {
 			return err
 		}
 	}
+
 	form := ".tar.gz"
 	pack := tarGz
 	if p.os == "windows" {

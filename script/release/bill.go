@@ -14,7 +14,7 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// bills writes a bill of materials for each program, named after it.
+// writeSBOMs writes a software bill of materials (SBOM) for each program to dir. Each file is named after its program.
 func (s source) bills(p platform, programs []string, dir string) error {
 	suffix := strings.TrimPrefix(s.name(p.os+"_"+p.arch, ".cdx.json"), "qiao")
 	for _, program := range programs {

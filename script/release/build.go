@@ -30,7 +30,7 @@ type source struct {
 	time    time.Time // time of the commit, used as the timestamp of all files
 }
 
-// name returns the name of a release file. For example, name("linux_amd64", ".deb") returns
+// fileName returns the name of a release file. For example, fileName("linux_amd64", ".deb") returns
 // "qiao_1.2.3_linux_amd64.deb".
 func (s source) name(what, form string) string {
 	return "qiao_" + strings.TrimPrefix(s.version, "v") + "_" + what + form
@@ -55,6 +55,7 @@ func build(ctx context.Context, root, version string, chosen []platform) (err er
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	programs := map[platform][]string{}
 	start := time.Now()
 	for i, p := range chosen {
@@ -64,6 +65,7 @@ func build(ctx context.Context, root, version string, chosen []platform) (err er
 			return err
 		}
 	}
+
 	fmt.Printf("%v: packing\n", time.Since(start).Round(time.Second))
 	for p, files := range programs {
 		if err := errors.Join(src.archive(p, files, dir), src.bills(p, files, dir)); err != nil {

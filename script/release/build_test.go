@@ -24,7 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// smallTree is a repository with all that a release needs, and a program that compiles at once.
+// smallTree creates a repository that has all the files that a release needs, and tiny programs that compile quickly.
 func smallTree(t *testing.T) string {
 	root, repository := treeRoot(t), t.TempDir()
 	identify(t)
@@ -47,7 +47,7 @@ func smallTree(t *testing.T) string {
 	return repository
 }
 
-// identify gives git somebody who commits.
+// setGitIdentity sets the author and committer that Git needs for a commit.
 func identify(t *testing.T) {
 	for _, who := range []string{"AUTHOR", "COMMITTER"} {
 		t.Setenv("GIT_"+who+"_NAME", "test")
@@ -55,7 +55,7 @@ func identify(t *testing.T) {
 	}
 }
 
-// Two clones at different places, built one after the other, give the same bytes.
+// The build is reproducible: two clones in different directories, built at different times, must give the same bytes.
 func TestFilesAreTheSameWhereverTheyAreBuilt(t *testing.T) {
 	tree := smallTree(t)
 	var first map[string]string
@@ -93,7 +93,7 @@ func TestFilesAreTheSameWhereverTheyAreBuilt(t *testing.T) {
 		}
 		require.Len(t, files, len(first))
 		for name, content := range files {
-			assert.True(t, first[name] == content, "%s differs", name) // Equal would print it
+			assert.True(t, first[name] == content, "%s differs", name) // assert.Equal would print the whole file
 		}
 	}
 	archived := unpacked(t, first["qiao_0.9.1_linux_amd64.tar.gz"])
@@ -113,7 +113,7 @@ func TestFilesAreTheSameWhereverTheyAreBuilt(t *testing.T) {
 	require.NoError(t, err, "%s", text)
 }
 
-// unpacked are the contents of an archive's files, by name.
+// unpackTarGz returns the contents of an archive's files, by name.
 func unpacked(t *testing.T, content string) map[string]string {
 	z, err := gzip.NewReader(strings.NewReader(content))
 	require.NoError(t, err)
@@ -130,7 +130,7 @@ func unpacked(t *testing.T, content string) map[string]string {
 	}
 }
 
-// checkBill reads the bill as other tools do. The small program is made of the standard library alone.
+// checkSBOM parses a bill of materials as other tools would. The test's program depends only on the standard library.
 func checkBill(t *testing.T, content string) {
 	var bom cdx.BOM
 	require.NoError(t, cdx.NewBOMDecoder(strings.NewReader(content), cdx.BOMFileFormatJSON).Decode(&bom))

@@ -59,6 +59,7 @@ func (s source) image(programs map[platform][]string, dir string) error {
 	return s.tarDirectory(work, filepath.Join(dir, s.name("image", ".tar")))
 }
 
+// platformImage returns the image for one platform. It has two layers: the base files, and the programs.
 func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 	usr := []entry{{"usr/", 0o755, nil}, {"usr/bin/", 0o755, nil}}
 	for _, program := range programs {

@@ -13,8 +13,8 @@ import (
 
 var packaged = regexp.MustCompile(`(?m)^ +(?:- )?(?:src|postinstall|preremove|postremove): ([\w./-]+)$`)
 
-// The package installs, serves under systemd, upgrades and goes, and never takes data with it. The short form
-// only sees that what it is made of is there, and that a shell can read its scripts.
+// The package can be installed, run under systemd, upgraded and removed, and none of these steps deletes data. Without
+// the flag -long, the test only checks that the package's source files exist, and that its shell scripts parse.
 func TestPackageInstalls(t *testing.T) {
 	root := treeRoot(t)
 	text, err := os.ReadFile(filepath.Join(root, "packaging/nfpm.yaml"))

@@ -17,7 +17,8 @@ var long = flag.Bool("long", false, "compile all that is fetched, and make the p
 
 const version = "v0.9.1"
 
-// In the tree replace lines find the modules. Who fetches one gets what it requires.
+// Inside the repository, replace directives locate the modules. But a user who downloads a module gets the versions
+// that it requires, so these versions must exist.
 func TestModulesRequireVersionsThatExist(t *testing.T) {
 	modules, err := findModules(t.Context(), treeRoot(t))
 	require.NoError(t, err)
@@ -30,8 +31,8 @@ func TestModulesRequireVersionsThatExist(t *testing.T) {
 	}
 }
 
-// Each module of a release can be the first that somebody fetches, and the others come with it in
-// the same version. The repository is a copy of this tree, at the address of the public one.
+// A user may download any module of a release first, and must then get the other modules in the same version. The test
+// makes Git use a copy of this tree in place of the public repository.
 func TestEveryModuleCanBeFetchedFirst(t *testing.T) {
 	repository := taggedCopy(t)
 	cache := moduleCache(t)
@@ -52,7 +53,7 @@ func TestEveryModuleCanBeFetchedFirst(t *testing.T) {
 			cmd.Dir = dir
 			cmd.Env = append(os.Environ(),
 				"GOMODCACHE="+cache, "GOFLAGS=-mod=mod -modcacherw -trimpath", "GOWORK=off", "GOBIN="+dir,
-				"GOPRIVATE="+ours, // asks neither a proxy nor the checksum database for it
+				"GOPRIVATE="+ours, // bypasses the proxy and the checksum database for Qiao
 				"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+repository+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+ours,
 			)
 			text, err := cmd.CombinedOutput()
@@ -87,20 +88,20 @@ func treeRoot(t *testing.T) string {
 	return root
 }
 
-// git runs a command in a directory.
+// git runs a Git command in dir, and returns its output.
 func git(t *testing.T, dir string, args ...string) string {
 	text, err := output(t.Context(), dir, "git", args...)
 	require.NoError(t, err)
 	return text
 }
 
-// taggedCopy is a repository with the files of this tree as they are now, tagged as a release.
+// taggedCopy creates a repository with the current files of the working tree, and tags it as a release.
 func taggedCopy(t *testing.T) string {
 	root, repository := treeRoot(t), t.TempDir()
 	identify(t)
 	for name := range strings.SplitSeq(git(t, root, "ls-files", "-z", "--cached", "--others", "--exclude-standard"), "\x00") {
 		if !*long && (strings.Contains(name, "testdata/") || strings.HasSuffix(name, "_test.go")) {
-			continue // half of the bytes, and nobody who fetches a module compiles them
+			continue // tests are half of the bytes, and users of a module do not compile them
 		}
 		content, err := os.ReadFile(filepath.Join(root, name))
 		if name == "" || os.IsNotExist(err) { // deleted, and not committed yet
@@ -119,8 +120,8 @@ func taggedCopy(t *testing.T) string {
 	return repository
 }
 
-// moduleCache is Go's module cache without Qiao, which therefore has to be fetched: what others
-// made is linked into it.
+// moduleCache creates a Go module cache without Qiao, so that Qiao has to be downloaded. The third-party modules are
+// symbolic links into the real cache.
 func moduleCache(t *testing.T) string {
 	text, err := output(t.Context(), "", "go", "env", "GOMODCACHE")
 	require.NoError(t, err)

@@ -13,8 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A project outside of the clone gets the starter as the manual says, from the clone or from a release, and uses it. The
-// short form only sees that the manual names the module as its POM does, and that a release can replace the versions.
+// A project outside of the repository can get the starter as the manual describes, from a clone or from a release, and
+// use it. Without the flag -long, the test only checks that the manual and the POM name the same artifact, and that the
+// POMs have the placeholder version that a release replaces.
 func TestAProjectUsesTheStarter(t *testing.T) {
 	root := treeRoot(t)
 	dependency := regexp.MustCompile("(?s)```xml\n(.*?)```").FindStringSubmatch(read(t, root, "docs/java.md"))[1]
@@ -43,7 +44,7 @@ func TestAProjectUsesTheStarter(t *testing.T) {
 		mvn := mavenWithoutQiao(t)
 		for artifact := range starterModules {
 			jar := artifact + "-0.9.1.jar"
-			require.True(t, read(t, release, jar) == read(t, again, jar), "two builds of %s differ", jar) // Equal would print them
+			require.True(t, read(t, release, jar) == read(t, again, jar), "two builds of %s differ", jar) // require.Equal would print both jars
 			mvn(t.TempDir(), "org.apache.maven.plugins:maven-install-plugin:3.1.4:install-file", "-Dfile="+filepath.Join(release, jar))
 		}
 		useBothStarters(t, qiao, mvn, strings.Replace(dependency, "0-SNAPSHOT", strings.TrimPrefix(version, "v"), 1))
@@ -74,10 +75,11 @@ func releasedJars(t *testing.T, repository string) (dir string) {
 	return dir
 }
 
-// maven runs goals in a directory.
+// maven is a function that runs Maven in a directory.
 type maven func(dir string, args ...string)
 
-// mavenWithoutQiao has a local repository of its own, into which what others made is linked.
+// mavenWithoutQiao returns a maven with a separate local repository that lacks Qiao. The third-party artifacts are
+// symbolic links into the user's repository.
 func mavenWithoutQiao(t *testing.T) maven {
 	home, err := os.UserHomeDir()
 	require.NoError(t, err)
@@ -98,7 +100,8 @@ func mavenWithoutQiao(t *testing.T) maven {
 	}
 }
 
-// useBothStarters runs the application in testdata/spring with the manual's dependency, and again after a change to io.seata.
+// useBothStarters runs the application in testdata/spring with the manual's dependency. Then it runs the application
+// again with the starter for io.seata.
 func useBothStarters(t *testing.T, qiao string, mvn maven, dependency string) {
 	const placeholder = "<!-- the manual's dependency -->"
 	placeOrder(t, qiao, mvn, strings.NewReplacer(placeholder, dependency))

@@ -71,7 +71,7 @@ func TestFaultsOfSampleConfigsAreFound(t *testing.T) {
 type sampleConfig struct {
 	file      string
 	line      int
-	frontDoor bool              // a qiao.Config, which needs no Preset
+	frontDoor bool              // true for a qiao.Config, which needs no Preset
 	literal   *ast.CompositeLit // nil if it does not parse
 }
 
@@ -212,7 +212,8 @@ func (s sampleConfig) open(ctx context.Context, address string) error {
 	return errors.Join(err, c.Close(ctx))
 }
 
-// standIns are the values that replace a sample's variables and calls. Those of other types keep their zero value.
+// standIns holds the values that replace a sample's variables and calls. A field of any other type keeps its zero
+// value.
 type standIns struct {
 	text     string
 	number   int64

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/mod/modfile"
 )
 
-// stated are the phrases of docs/ecosystem.md that name the version of a Go module, by the directory of the module that
-// requires it.
+// versionPhrases holds the phrases in which docs/ecosystem.md names the version of a dependency. The outer key is the
+// directory of the module that requires the dependency, and the inner key is the dependency's module path.
 var stated = map[string]map[string]string{
 	".": {
 		"google.golang.org/grpc": "grpc-go %s", "go.opentelemetry.io/otel/sdk": "OpenTelemetry's SDK %s",
@@ -37,7 +37,7 @@ var stated = map[string]map[string]string{
 	},
 }
 
-// docs/ecosystem.md names the versions that the tests run with.
+// docs/ecosystem.md must name the versions that the tests run with.
 func TestTheEcosystemIsAsItsPageSays(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(root, "docs/ecosystem.md"))
 	require.NoError(t, err)

@@ -69,7 +69,7 @@ func TestFaultsOfEntriesAreFound(t *testing.T) {
 }
 
 var (
-	// otherNames is the paragraph that lists the aliases and types that share an entry.
+	// otherNames matches the paragraph that lists the aliases and types that share an entry.
 	otherNames = regexp.MustCompile(`(?ms)^Also covers .*?\n\n`)
 	errorName  = regexp.MustCompile("`(\\w+)\\.Err[A-Z]\\w*`")
 )
@@ -286,7 +286,8 @@ func specsOf[S ast.Spec](file *ast.File) (specs []S) {
 	return specs
 }
 
-// Messages, help texts, alerts and the chart send users to the manual.
+// Error messages, help texts, alerts and the Helm chart refer users to the manual. Each page and anchor that they name
+// must exist.
 func TestPointersToTheManualResolve(t *testing.T) {
 	for _, pointer := range brokenPointers(t, os.DirFS(root)) {
 		t.Errorf("%s does not exist", pointer)

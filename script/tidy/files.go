@@ -39,6 +39,7 @@ func (t *tally) checkText(name string, text []byte) {
 	}
 }
 
+// checkName reports a Go file whose name, or one of whose directories, is in vagueNames.
 func (t *tally) checkName(name string) {
 	stem := strings.TrimSuffix(strings.TrimSuffix(path.Base(name), ".go"), "_test")
 	for _, part := range append(strings.Split(path.Dir(name), "/"), stem) {
@@ -77,6 +78,7 @@ func (t *tally) checkFile(file sourceFile) {
 	})
 }
 
+// checkInit reports an init function whose doc comment lacks initMarker.
 func (t *tally) checkFunction(file sourceFile, fn *ast.FuncDecl) {
 	if fn.Name.Name == "init" && fn.Recv == nil && !hasReason(fn.Doc, initMarker) {
 		t.add(file.name, t.line(fn.Pos()), "init", "an import must not do anything: let the caller call, or say why in a %q comment", initMarker+"reason")
@@ -108,6 +110,7 @@ func isSkip(n *ast.SelectorExpr) bool {
 	return isSelector(n, "t", "Skip") || isSelector(n, "t", "Skipf") || isSelector(n, "t", "SkipNow")
 }
 
+// isSelector reports whether n is the expression pkg.name.
 func isSelector(n ast.Expr, pkg, name string) bool {
 	s, ok := n.(*ast.SelectorExpr)
 	if !ok || s.Sel.Name != name {
@@ -117,6 +120,7 @@ func isSelector(n ast.Expr, pkg, name string) bool {
 	return ok && x.Name == pkg
 }
 
+// hasLongMarker reports whether a comment above the package clause gives a reason for the file's length.
 func fileHasReason(file *ast.File) bool {
 	for _, group := range file.Comments {
 		if group.Pos() < file.Package && hasReason(group, longMarker) {

@@ -14,12 +14,12 @@ import (
 // Code that reaches into private fields or the call stack breaks silently when a dependency changes.
 func TestNoRelianceOnInternals(t *testing.T) {
 	exceptions := []string{
-		"datasource/callsite.go",            // for the file and line in a message, and to recognize migration tools, whose writes are otherwise refused
+		"datasource/callsite.go",            // finds the file and line for a message, and recognizes migration tools, whose writes would otherwise be refused
 		"datasource/pgx/tx.go",              // pgx.Tx must return a pgx.LargeObjects, which has no constructor
-		"internal/connwait/connwait.go",     // database/sql does not show who is queued
-		"internal/testing/bubble/server.go", // only for tests; a field of our own client, whose renaming makes them panic
-		"tm/enclosing.go",                   // it looks for functions of our own; without them, a statement only waits longer
-		"warnings.go",                       // only for a warning; it looks for a function of our own
+		"internal/connwait/connwait.go",     // database/sql does not expose the callers that wait for a connection
+		"internal/testing/bubble/server.go", // only for tests; it uses a field of Qiao's own client, and the tests panic if that is renamed
+		"tm/enclosing.go",                   // looks for Qiao's own functions; if it misses them, a statement only waits longer
+		"warnings.go",                       // only for a warning; it looks for one of Qiao's own functions
 	}
 	reliance := regexp.MustCompile(`"unsafe"|\.Unsafe(Pointer|Addr)\(|go:linkname|runtime\.(Callers?|Stack|FuncForPC)\(`)
 	var found []string

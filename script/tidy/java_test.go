@@ -23,7 +23,7 @@ func TestJavaPassesCheckstyle(t *testing.T) {
 	arguments := []string{"com.puppycrawl.tools.checkstyle.Main", "-c", "testdata/checkstyle/rules.xml"}
 	for name := range strings.FieldsSeq(string(names)) {
 		file := filepath.Join(root, name)
-		require.FileExists(t, file) // so that go test's cache depends on it
+		require.FileExists(t, file) // makes go test's cached result depend on the file
 		arguments = append(arguments, file)
 	}
 	out, err := testenv.Java(classpath, arguments...).CombinedOutput()

@@ -17,6 +17,7 @@ type Package struct {
 func Packages() []Package {
 	const pure = true
 	return []Package{
+		// The columns are Path, Pure, Job and Imports.
 		{".", false, "the SDK's entry point: a small API for databases, HTTP calls and transactions", []string{"client", "client/http", "datasource"}},
 		{"protocol", pure, "messages, statuses and result codes as plain values", []string{"protocol/xid"}},
 		{"protocol/xid", false, "the XID: its form, its key in a context, its header and attachment names", []string{"internal/connwait"}},

@@ -16,11 +16,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Contributors run the tests on macOS. Checking the types from source takes a fraction of the time of cross-compiling.
+// Contributors run the tests on macOS, so the code must compile there. The test only type-checks the source, which
+// takes a fraction of the time of cross-compiling.
 func TestEverythingCompilesForMacOS(t *testing.T) {
 	testenv.Integration(t)
 	testenv.UsesTree()
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // nearly all that is allocated stays in use
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // collect less often, because nearly all allocated memory stays in use
 	tree, err := filepath.Abs(root)
 	require.NoError(t, err)
 	for _, dir := range []string{
@@ -40,7 +41,7 @@ func TestEverythingCompilesForMacOS(t *testing.T) {
 		require.NoError(t, err)
 		require.NotEmpty(t, loaded)
 		for _, p := range loaded {
-			if len(p.Errors) > 0 && !strings.HasSuffix(p.ID, ".test") { // not the generated main packages
+			if len(p.Errors) > 0 && !strings.HasSuffix(p.ID, ".test") { // skip the generated main packages of tests
 				t.Errorf("%s: %v", p.ID, p.Errors)
 			}
 		}

@@ -20,8 +20,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
-// A supported package's comment says what the package is for, links the names to start with, and has an example. An alias
-// hides its type's fields and methods from go doc, so its comment must describe them.
+// The comment of a supported package must state the package's purpose and link the names to start with, and the package
+// must have an example. An alias hides its type's fields and methods from go doc, so the alias's comment must describe
+// them.
 func TestSupportedPackagesHaveOverviews(t *testing.T) {
 	dirs, err := supported.Packages(root)
 	require.NoError(t, err)

@@ -80,6 +80,7 @@ func (t *tally) checkDoc(dir string, p *pkg) {
 	}
 }
 
+// checkImports reports the imports of this project's packages that are not in allowed.
 func (t *tally) checkImports(file sourceFile, allowed map[string]bool) {
 	for _, spec := range file.ast.Imports {
 		row, ours := strings.CutPrefix(importPath(spec), t.module+"/")

@@ -27,8 +27,8 @@ var (
 
 var newcomerPages = []string{"quick-start.md", "services.md"}
 
-// TestQuickStart follows the quick start and its sequel as a reader would. It saves each program, runs each command, and
-// compares the output with the page. Only the ports differ, so that the test can run beside others.
+// TestQuickStart follows the quick start and its sequel as a reader would. It saves each program, runs each command,
+// and compares the output with the page. Only the ports differ, so that the test can run in parallel with other tests.
 func TestQuickStart(t *testing.T) {
 	testenv.Integration(t)
 	testenv.UsesTree()
@@ -94,7 +94,7 @@ func (r *reader) save(name, program string) {
 	require.NoError(r.t, os.WriteFile(file, []byte(program), 0o600))
 }
 
-// run runs commands to their end, and remembers the directory in which they leave the reader.
+// run runs commands and waits for them to finish. It remembers their output and their final working directory.
 func (r *reader) run(commands string) {
 	cmd := exec.CommandContext(r.t.Context(), "sh", "-ec", commands+"pwd")
 	cmd.Dir = r.dir

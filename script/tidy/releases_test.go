@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
-// Users know a release by its number, and the checks of compatibility by its commit. One table joins the two.
+// Users identify a release by its version number, and the compatibility checks identify it by its commit. A table in
+// docs/upgrading.md maps each number to its commit.
 func TestEachReleaseHasANumberAndASection(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join(root, "docs/upgrading.md"))
 	require.NoError(t, err)

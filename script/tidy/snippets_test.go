@@ -13,10 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// fence is a block of Go in a page.
+// goCodeBlock matches a fenced block of Go code in a Markdown page.
 var fence = regexp.MustCompile("(?ms)^```go[^\n]*\n(.*?)^```$")
 
-// programs are the blocks of a page that are whole files: they begin with their package.
+// programs returns the code blocks of a page that are complete files, which means that they begin with a package
+// clause.
 func programs(page string) (found []string) {
 	for _, block := range fence.FindAllStringSubmatch(page, -1) {
 		if strings.HasPrefix(block[1], "package ") {
@@ -26,7 +27,7 @@ func programs(page string) (found []string) {
 	return found
 }
 
-// A program that README.md or docs/ shows whole compiles as it stands in a module of its own.
+// Every complete program in README.md or docs/ must compile unchanged in a separate module.
 func TestProgramsInDocsCompile(t *testing.T) {
 	testenv.Integration(t)
 	pages, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
@@ -40,7 +41,8 @@ func TestProgramsInDocsCompile(t *testing.T) {
 	}
 }
 
-// The check itself tells a program that compiles from one that lacks an import.
+// This tests the check itself. It must skip fragments, accept a valid program, and reject a program that lacks an
+// import.
 func TestProgramsAreToldFromFragments(t *testing.T) {
 	testenv.Integration(t)
 	page := "```go\nx := 1\n```\n\n```go\npackage main\n\nimport _ \"" + module + "/tm\"\n\nfunc main() {}\n```\n" +
@@ -51,7 +53,7 @@ func TestProgramsAreToldFromFragments(t *testing.T) {
 	require.ErrorContains(t, compiles(t, found[1]), "undefined: tm")
 }
 
-// compiles checks the types of a program, as a user's compiler does.
+// typeCheck type-checks a program in a separate module, as a user's compiler would.
 func compiles(t *testing.T, program string) error {
 	vet := exec.Command("go", "vet", "-mod=mod", ".")
 	testenv.UsesTree()

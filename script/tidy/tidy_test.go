@@ -25,8 +25,7 @@ func TestTheTreeIsTidy(t *testing.T) {
 	}
 }
 
-// Each rule turns red on a tree that breaks it, and stays silent on one that
-// does not.
+// Each rule must report a tree that violates it, and must report nothing for a tree that obeys it.
 func TestRules(t *testing.T) {
 	datadriven.Walk(t, "testdata/rules", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -50,8 +49,8 @@ func TestRules(t *testing.T) {
 	})
 }
 
-// files makes a tree of "-- name --" sections. "@80" on a line of its own
-// stands for 80 empty lines.
+// parseFixtureTree builds a file tree from input in which each file starts with a line "-- name --". A line such as
+// "@80" stands for 80 empty lines.
 func files(input string) fs.FS {
 	tree := fstest.MapFS{}
 	var name string

@@ -16,11 +16,12 @@ import (
 
 var translated = flag.Bool("translated", false, "all translated pages are up to date: note the present text of their originals")
 
-// origin is the first line of a translated page: its original, and the beginning of the SHA-256 of the text that it was
-// translated from.
+// originMarker matches the first line of a translated page. That line names the original page, and gives a prefix of
+// the SHA-256 hash of the text that was translated.
 var origin = regexp.MustCompile(`^<!-- translated from (\S+) ([0-9a-f]{12}) -->\n`)
 
-// generated is what a test writes into an original. A translation links to it.
+// generatedSection matches a section of an original page that a test generates. A translation only links to such a
+// section.
 var generated = regexp.MustCompile(`(?s)(<!-- [^\n]*: (?:written|generated) by ).*?(<!-- end of )`)
 
 // outline counts the parts of a page that an abridged translation would lack.
@@ -32,7 +33,7 @@ func outlineOf(page []byte) outline {
 	return outline{count("#"), count("```"), count("|")}
 }
 
-// A page whose original has changed since it was translated misleads its readers.
+// A translation misleads its readers if the original page has changed since it was translated.
 func TestTranslationsAreUpToDate(t *testing.T) {
 	pages, err := filepath.Glob(filepath.Join(root, "docs", "zh", "*.md"))
 	require.NoError(t, err)

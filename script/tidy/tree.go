@@ -102,6 +102,8 @@ func (t *tally) add(file string, line int, rule, text string, args ...any) {
 
 func (t *tally) line(pos token.Pos) int { return t.fset.Position(pos).Line }
 
+// readFile checks the text of one file. If it is a Go file, readFile also parses it, adds it to its package, and
+// applies the style rules.
 func (t *tally) read(tree fs.FS, name string) error {
 	text, err := fs.ReadFile(tree, name)
 	if err != nil {

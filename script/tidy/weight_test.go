@@ -15,12 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// heavy is what a service that only takes part must not link: server packages,
-// Raft, etcd, gRPC, a console, a database that it does not use.
+// heavyPackages matches the packages that a service must not link just because it uses the SDK: server packages, Raft,
+// etcd, gRPC, the console, and databases that the service does not use.
 var heavy = regexp.MustCompile(`^github\.com/qiao-tx/qiao/(server|storage|cmd|test|internal/(testing|build|child|scrape|wiretap))(/|$)|/raft|etcd|^google\.golang\.org/grpc|bbolt|console|sqlite|prometheus|cobra|testify`)
 
-// TestServiceLinksOnlyTheSDK lists what a program in a module of its own links
-// when it uses the SDK with MySQL.
+// TestServiceLinksOnlyTheSDK checks the packages that a program in a separate module links when it uses the SDK with
+// MySQL.
 func TestServiceLinksOnlyTheSDK(t *testing.T) {
 	dir := service(t, `package main
 
@@ -56,7 +56,7 @@ func main() {}
 	}
 }
 
-// service writes a program into a module of its own that uses this tree, and returns its
+// writeServiceModule writes a program into a separate module that depends on this tree, and returns the module's
 // directory.
 func service(t *testing.T, program string) string {
 	t.Helper()
@@ -66,7 +66,7 @@ func service(t *testing.T, program string) string {
 	require.NoError(t, err)
 	sum, err := os.ReadFile(filepath.Join(tree, "go.sum"))
 	require.NoError(t, err)
-	// With the tree's own requirements nothing has to be looked up.
+	// Reuse the tree's own requirements, so that the go command need not look up any module.
 	fresh := strings.Replace(string(mod), "module "+module, "module example.org/service", 1) +
 		"\nrequire " + module + " v0.0.0\nreplace " + module + " => " + tree + "\n"
 	dir := t.TempDir()
@@ -76,7 +76,7 @@ func service(t *testing.T, program string) string {
 	return dir
 }
 
-// linked lists the dependencies of packages of the tree, in a format of go list.
+// linkedPackages lists the dependencies of the tree's packages in args. format is a template for go list -f.
 func linked(t *testing.T, format string, args ...string) []string {
 	t.Helper()
 	testenv.UsesTree()

@@ -58,7 +58,7 @@ type Accounts struct {
 	first   bootstrapToken
 
 	mu sync.Mutex
-	// seen is the cached snapshot, or nil. It is guarded by mu.
+	// cached is the cached snapshot, or nil. It is guarded by mu.
 	seen *view
 }
 
@@ -76,23 +76,23 @@ func New(cfg Config) *Accounts {
 // view is an immutable snapshot of the accounts, sessions and tokens in the store.
 type view struct {
 	at     time.Time
-	text   string // the stored JSON of people, for compare-and-swap
+	text   string // the stored JSON of document, for compare-and-swap
 	people users
 	// sessions and tokens are keyed by the digest of their secret.
 	sessions map[string]session
 	tokens   map[string]token
-	// texts holds the stored JSON of each session and token under the same key, for compare-and-swap.
+	// rawNotes holds the stored JSON of each session and token under the same key, for compare-and-swap.
 	texts map[string]string
 }
 
 const (
-	// fresh is the maximum age of a cached view. A session that is revoked on another server stays valid here for up to
-	// this long.
+	// maxSnapshotAge is the maximum age of a cached snapshot. A session that is revoked on another server stays valid
+	// here for up to this long.
 	fresh = time.Second
 	// lag is how long a follower may take to see another server's write. lagStep is the delay between retries.
 	lag, lagStep = 500 * time.Millisecond, 20 * time.Millisecond
-	// patience limits how long a write is retried, either after conflicts with concurrent changes or while the cluster
-	// has no leader.
+	// writeTimeout limits how long a write is retried, either after conflicts with concurrent changes or while the
+	// cluster has no leader.
 	patience = 5 * time.Second
 )
 
@@ -130,7 +130,7 @@ func (a *Accounts) viewAfter(ctx context.Context, since time.Time) (*view, error
 	return v, nil
 }
 
-// recent returns a snapshot that is at most a second old (see fresh).
+// recentSnapshot returns a snapshot that is at most a second old (see maxSnapshotAge).
 func (a *Accounts) recent(ctx context.Context) (*view, error) {
 	return a.viewAfter(ctx, a.cfg.Clock().Add(-fresh))
 }
@@ -149,7 +149,7 @@ func (a *Accounts) forget() {
 	a.seen = nil
 }
 
-// readAll decodes all notes of a kind, and returns them by key. It also adds their raw JSON to texts.
+// decodeNotes decodes all notes of a kind, and returns them by key. It also adds their raw JSON to rawNotes.
 func readAll[T any](ctx context.Context, store Store, kind string, texts map[string]string) (map[string]T, error) {
 	notes, err := store.Notes(ctx, kind)
 	if err != nil {
@@ -226,6 +226,7 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(us
 		if !errors.Is(err, storage.ErrMoved) {
 			return unavailable(err)
 		}
+		// Another change has won the compare-and-swap. Try again, unless the timeout has expired.
 		if sleep.For(ctx, lagStep) != nil {
 			return unavailable(err)
 		}

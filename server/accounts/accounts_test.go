@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// world is some servers that share a store and a clock.
+// world is a test fixture that creates servers which share a store and a fake clock.
 type world struct {
 	*testing.T
 	store *memory.Store
@@ -49,7 +49,7 @@ func (w *world) server(change ...func(*Config)) *Accounts {
 	return a
 }
 
-// with adds accounts whose password is good.
+// addAccounts adds an account for each name in roles. Each account has the password goodPassword.
 func (w *world) with(a *Accounts, roles map[string]operator.Role) {
 	for name, role := range roles {
 		require.NoError(w, a.Add(w.Context(), By{"test", home}, operator.NewAccount{Name: name, Role: role, Password: good}))
@@ -62,14 +62,14 @@ func (w *world) login(a *Accounts, name string) string {
 	return secret
 }
 
-// person is somebody with an account who has logged in.
+// person logs in to the named account, and returns the authenticated user.
 func (w *world) person(a *Accounts, name string) Person {
 	p, err := a.Session(w.Context(), w.login(a, name), false)
 	require.NoError(w, err)
 	return p
 }
 
-// refused checks what a person is told: the code, and that there is a remedy.
+// requireRefused checks that err is an API error with the given code, and that it has a remedy.
 func refused(t *testing.T, code string, err error) {
 	t.Helper()
 	var e *operator.Error
@@ -116,7 +116,7 @@ func TestFirstAccount(t *testing.T) {
 	w.login(one, "eve")
 }
 
-// away is a store that cannot be written at first.
+// initiallyUnavailableStore is a store whose first few writes fail with ErrUnavailable.
 type away struct {
 	*memory.Store
 	times int
@@ -130,7 +130,7 @@ func (a *away) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	return a.Store.SwapNote(ctx, old, n)
 }
 
-// A node that has just started may have no way to its leader yet.
+// A node that has just started may not be connected to its leader yet, so Begin must retry.
 func TestTheFirstTokenWaitsForTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -140,7 +140,7 @@ func TestTheFirstTokenWaitsForTheStore(t *testing.T) {
 	})
 }
 
-// deaf is a store that cannot be read once somebody has an account, or has logged in.
+// unreadableStore is a store whose reads fail after the first write of an account, a session or a token.
 type deaf struct {
 	*memory.Store
 	written bool
@@ -158,7 +158,7 @@ func (d *deaf) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
 	return d.Store.Notes(ctx, kind)
 }
 
-// What is written has been done, whatever becomes of the store afterwards.
+// Once a change is written, the call must report success, even if the store fails immediately afterwards.
 func TestAChangeThatWasMadeDoesNotFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -169,7 +169,8 @@ func TestAChangeThatWasMadeDoesNotFail(t *testing.T) {
 	})
 }
 
-// What the store has of a password costs whoever guesses as much as OWASP wants, and so does a name that nobody has.
+// A stored password hash must have the cost that OWASP recommends. So must the dummy hash that is checked for an
+// unknown name.
 func TestPasswordsAreHashed(t *testing.T) {
 	w := newWorld(t)
 	a := w.server(func(c *Config) { c.HashMemory = 0 })
@@ -236,7 +237,7 @@ func TestSessions(t *testing.T) {
 	require.Equal(t, maxSessions, list[1].Sessions)
 }
 
-// A password that is changed ends whatever was opened with the one before.
+// Changing a password invalidates all sessions and tokens that were created with the old password.
 func TestChangedPassword(t *testing.T) {
 	w := newWorld(t)
 	a := w.server()
@@ -259,7 +260,8 @@ func TestChangedPassword(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Who still has the password of before opens nothing with it that lasts, even in the moment in which it is changed.
+// A login or a password change that uses the old password, and races with a change of that password, must not give
+// lasting access.
 func TestAPasswordThatChangesMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -275,9 +277,9 @@ func TestAPasswordThatChangesMeanwhile(t *testing.T) {
 		go func() {
 			change = a.SetPassword(t.Context(), By{"bob", home}, operator.NewPassword{Old: good, New: good + "2"})
 		}()
-		synctest.Wait() // for both to have read what the store has of the password
+		synctest.Wait() // until both goroutines have read the stored password hash
 		require.NoError(t, b.Change(t.Context(), By{"ann", home}, "bob", operator.AccountChange{Password: other}))
-		w.now = w.now.Add(fresh + 1) // so that a looks again
+		w.now = w.now.Add(fresh + 1) // makes server a read the store again
 		for range cap(a.hashing.places) {
 			<-a.hashing.places
 		}
@@ -294,7 +296,7 @@ func TestAPasswordThatChangesMeanwhile(t *testing.T) {
 	})
 }
 
-// Who has the same name elsewhere ends no session of the account's owner.
+// The logins of an external user must not evict the sessions of a local account with the same name.
 func TestTheSameNameElsewhere(t *testing.T) {
 	w := newWorld(t)
 	a := w.server(func(c *Config) { c.SignOn = true })
@@ -309,7 +311,7 @@ func TestTheSameNameElsewhere(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Nobody has to wait because the store did not answer.
+// A login that fails because the store is unavailable must not count towards the login rate limit.
 func TestLoginsWithoutTheStoreAreNoGuesses(t *testing.T) {
 	w := newWorld(t)
 	store := &deaf{Store: w.store}
@@ -324,7 +326,7 @@ func TestLoginsWithoutTheStoreAreNoGuesses(t *testing.T) {
 	w.login(a, "ann")
 }
 
-// Whoever guesses passwords has to wait; the owner of the account, who is elsewhere, has not.
+// A client that guesses passwords has to wait. The account's owner, who uses another address, can still log in.
 func TestGuessing(t *testing.T) {
 	w := newWorld(t)
 	a := w.server()
@@ -355,7 +357,8 @@ func TestGuessing(t *testing.T) {
 	require.LessOrEqual(t, len(a.guesses.tries), maxGuessers+1)
 }
 
-// Those who share an address, as behind a proxy, log in again and again: that does not keep in mind what others have mistyped long ago.
+// Users may share an address, for example behind a proxy. Their successful logins must not keep that address's old
+// failures from expiring.
 func TestFailuresAreForgottenWherePeopleLogIn(t *testing.T) {
 	w := newWorld(t)
 	a := w.server()
@@ -380,7 +383,7 @@ func TestTokens(t *testing.T) {
 	a := w.server(func(c *Config) { c.SignOn = true })
 	w.with(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Operate})
 	ann, bob := w.person(a, "ann"), w.person(a, "bob")
-	guest := Person{Name: "bob", Role: operator.Read} // logged in elsewhere with the same name
+	guest := Person{Name: "bob", Role: operator.Read} // an external user with the same name as a local account
 	make := func(p Person, n operator.NewToken) operator.MadeToken {
 		n.About = "a script"
 		made, err := a.MakeToken(t.Context(), p, home, n)
@@ -417,7 +420,7 @@ func TestTokens(t *testing.T) {
 	require.Equal(t, 1, count(script))
 	refused(t, operator.CodeNotFound, a.RemoveToken(t.Context(), script, home, acting.ID))
 	_, err = w.server().Token(t.Context(), guests.Secret)
-	refused(t, operator.CodeLogin, err) // where nobody logs in elsewhere any more
+	refused(t, operator.CodeLogin, err) // a server without SignOn rejects an external user's token
 	require.NoError(t, a.Change(t.Context(), By{"ann", home}, "bob", operator.AccountChange{Role: operator.Read}))
 	require.Equal(t, operator.Read, who(acting), "no more than its person")
 	w.now = w.now.AddDate(0, 0, 2)
@@ -449,7 +452,7 @@ func TestChangesOfAccounts(t *testing.T) {
 	require.NoError(t, a.Change(t.Context(), By{"ann", home}, "王伟", operator.AccountChange{Role: operator.Operate, Revision: 1}))
 	refused(t, operator.CodeConflict, b.Change(t.Context(), By{"ann", home}, "王伟", operator.AccountChange{Role: operator.Read, Revision: 1}))
 
-	// Two administrators take the other's role at once: one stays.
+	// Two administrators demote each other at the same time. One of them must remain an administrator.
 	require.NoError(t, a.Change(t.Context(), By{"ann", home}, "王伟", operator.AccountChange{Role: operator.Administer}))
 	outcomes := make(chan error, 2)
 	go func() {
@@ -466,7 +469,7 @@ func TestChangesOfAccounts(t *testing.T) {
 	refused(t, operator.CodeRefused, first)
 }
 
-// failing is a store that takes no new audit record for a while.
+// auditFailingStore is a store that rejects new audit records while fails is true.
 type failing struct {
 	*memory.Store
 	fails bool
@@ -479,7 +482,8 @@ func (f *failing) SwapNote(ctx context.Context, old string, n storage.Note) erro
 	return f.Store.SwapNote(ctx, old, n)
 }
 
-// Every change is on record with who made it, and without a secret, also one after which the server died.
+// The audit log records every change with its author, and without any secret. This holds even if the server dies
+// immediately after a change.
 func TestChangesAreOnRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -523,7 +527,8 @@ func TestChangesAreOnRecord(t *testing.T) {
 	})
 }
 
-// restless is a cluster that changes its leader after each write, whose answer is lost.
+// leaderChangingStore simulates a cluster whose leader changes after each new write. The write succeeds, but its reply
+// is lost.
 type restless struct {
 	*memory.Store
 	told map[string]bool
@@ -543,7 +548,7 @@ func (r *restless) SwapNote(ctx context.Context, old string, n storage.Note) err
 	return err
 }
 
-// A change is made, and on record, although the leader changes meanwhile and who asked for it has gone.
+// A change is made and audited even if the leader changes during the write and the caller disconnects.
 func TestChangesAreOnRecordWhoeverLeads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)

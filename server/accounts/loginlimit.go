@@ -16,7 +16,7 @@ const (
 	// wait. The wait starts at one second and doubles with each further failure, up to longestWait.
 	freeFailures, freeOfAddress = 5, 20
 	longestWait                 = 5 * time.Minute
-	// forgotten is the time after the last failure at which a failure count is reset.
+	// failureTTL is the time after the last failure at which a failure count is reset.
 	forgotten = 30 * time.Minute
 	// maxGuessers limits the number of counters that the limiter keeps in memory.
 	maxGuessers = 20_000
@@ -39,7 +39,7 @@ type loginKey struct {
 // tries counts the failed logins for one loginKey.
 type tries struct {
 	failures int
-	// last is the time of the latest failure. before is the time of the previous failure, which undo restores.
+	// last is the time of the latest failure. previous is the time of the failure before that, which undo restores.
 	last, before time.Time
 }
 
@@ -129,6 +129,7 @@ func (g *loginLimiter) cancelAttempt(name, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	network := networkOf(from)
+	// The keys are in a set, so that the attempt is undone only once if name is empty.
 	for of := range map[loginKey]bool{{network, name}: true, {network, ""}: true} {
 		if t := g.tries[of]; t != nil {
 			t.undo()

@@ -28,7 +28,7 @@ const (
 // hasher computes password hashes. It limits how many are computed concurrently, so that logins cannot take the memory
 // and CPU time that transactions need.
 type hasher struct {
-	// places is a semaphore with one slot per concurrent hash.
+	// slots is a semaphore with one slot per concurrent hash.
 	places chan struct{}
 	memory uint32 // KiB for each new hash
 }

@@ -32,7 +32,7 @@ func (a *Accounts) flushAudit(ctx context.Context, p users) error {
 	return a.record(ctx, *p.Last, fmt.Sprint("accounts ", p.Revision))
 }
 
-// record writes r to the audit log, with retries. tell makes the record's key unique; see audit.Note.
+// writeAudit writes r to the audit log, with retries. uniqueSuffix makes the record's key unique; see audit.Note.
 func (a *Accounts) record(ctx context.Context, r operator.Record, tell string) error {
 	if err := withRetry(ctx, func(ctx context.Context) error { return audit.Write(ctx, a.cfg.Store, r, tell) }); err != nil {
 		return unavailable(err)

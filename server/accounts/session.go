@@ -58,6 +58,8 @@ func (v *view) person(name, key string, role operator.Role) (Person, bool) {
 	return Person{Name: name, Role: role, key: key}, true
 }
 
+// valid reports whether the session's user still exists with the same password, and the session has reached neither its
+// maximum lifetime nor its idle timeout.
 func (s session) valid(v *view, now time.Time, idle time.Duration) bool {
 	_, there := v.person(s.Name, s.Key, s.Role)
 	return there && now.Unix() < s.Ends && now.Unix() < s.Used+int64(idle.Seconds())
@@ -87,8 +89,8 @@ func (a *Accounts) LoginElsewhere(ctx context.Context, name string, role operato
 	return a.open(ctx, session{Name: name, Role: role})
 }
 
-// check verifies a name and password, subject to the login rate limit, and returns the account. The account may have
-// been modified by the time check returns.
+// verifyPassword verifies a name and password, subject to the login rate limit, and returns the account. The account
+// may have been modified by the time it returns.
 func (a *Accounts) check(ctx context.Context, name, password, from string) (known named, err error) {
 	known.name, err = nameOf(name)
 	if err != nil {
@@ -199,9 +201,9 @@ func (a *Accounts) renew(ctx context.Context, v *view, key string, s session) {
 	a.forget()
 }
 
-// viewWith returns a snapshot that satisfies has, if it can get one. Another server may have created a session or token
-// a moment ago, so a miss in the cached snapshot makes it read the store again. If Config.Lags is set, it keeps polling
-// for up to lag. In the end it returns the last snapshot even if has is false.
+// awaitSnapshot returns a snapshot that satisfies has, if it can get one. Another server may have created a session or
+// token a moment ago, so a miss in the cached snapshot makes it read the store again. If Config.Lags is set, it keeps
+// polling for up to maxFollowerLag. In the end it returns the last snapshot even if has is false.
 func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, error) {
 	began := a.cfg.Clock()
 	v, err := a.recent(ctx)

@@ -35,6 +35,7 @@ const (
 	maxAbout           = 200
 )
 
+// valid reports whether the token's owner still exists with the same password, and the token has not expired.
 func (t token) valid(v *view, now time.Time) bool {
 	_, there := v.person(t.Name, t.Key, t.Role)
 	return there && now.Unix() < t.Ends
@@ -77,6 +78,7 @@ func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n opera
 	case strings.TrimSpace(n.About) == "" || len(n.About) > maxAbout || !utf8.ValidString(n.About):
 		return made, bad(fmt.Sprintf("describe the purpose of the token in up to %d bytes", maxAbout), "the token does not say what it is for")
 	}
+
 	v, err := a.recent(ctx)
 	if err != nil {
 		return made, err
@@ -94,6 +96,7 @@ func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n opera
 	if own >= maxTokens {
 		return made, &operator.Error{Code: operator.CodeRefused, Message: fmt.Sprintf("you have %d access tokens, and no more are possible", own), Remedy: "remove those that nothing uses"}
 	}
+
 	made.Secret = tokenPrefix + newSecret()
 	key := digest(made.Secret)
 	made.Token = t.public(key)
@@ -125,6 +128,7 @@ func (a *Accounts) Tokens(ctx context.Context, p Person) ([]operator.Token, erro
 	return list, nil
 }
 
+// mayRemove reports whether p may remove the token t. Tokens describes the rule.
 func (v *view) mayRemove(p Person, t token) bool {
 	of, _ := v.person(t.Name, t.Key, t.Role)
 	return p.Role == operator.Administer || p.Name == t.Name && p.key == t.Key && (!p.Token || p.Role.Includes(of.Role))

@@ -43,6 +43,7 @@ type account struct {
 // peopleKey is the key of the note that holds the accounts document.
 const peopleKey = "people"
 
+// decodeDocument decodes the accounts document. An empty value gives a document without accounts.
 func readPeople(value string) (p users, err error) {
 	if value != "" {
 		err = json.Unmarshal([]byte(value), &p)
@@ -116,8 +117,8 @@ func (p users) find(name string, revision uint64) (account, error) {
 	return a, nil
 }
 
-// change returns the document with an account updated. An empty role, password or key keeps the old value. seen is the
-// expected revision, as for find.
+// change returns the document with an account updated. An empty role, password or key keeps the old value. revision is
+// the expected revision, as for find.
 func (p users) change(name string, seen uint64, role operator.Role, password, key string) (users, error) {
 	a, err := p.find(name, seen)
 	if err != nil {

@@ -86,6 +86,7 @@ func consequence(s *storage.State, kind operator.Kind) string {
 	case operator.Stop:
 		return "The services are not told to " + way + " the branches that are left until the retries are resumed. Rows that are locked stay locked."
 	}
+	// The remaining action is Rollback.
 	if txn.Commits(s) {
 		return "The application undoes the steps of the saga, the last first, instead of going on."
 	}

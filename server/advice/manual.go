@@ -35,7 +35,8 @@ func (a *adviser) manual(b *storage.Branch) {
 	switch {
 	case b.Type == protocol.TypeAT && txn.Commits(a.s):
 		a.resolve(b.ID, nil, "The branch is committed, and only its undo record is left. It ends without deleting that.")
-	case b.Type == protocol.TypeAT && !a.hasProblem(b, txn.Problem.Final): // the service will finish it without help
+	case b.Type == protocol.TypeAT && !a.hasProblem(b, txn.Problem.Final):
+		// The service will finish the branch without help.
 	case !txn.Parked(a.s):
 		a.Note = stopFirst
 	case a.report.Busy:
@@ -97,6 +98,7 @@ func (a *adviser) manualAction(b *storage.Branch) {
 		IdempotencyKey: fmt.Sprintf("xid %s, branch %d", a.s.XID, b.ID),
 		Input:          Argument(b), Statement: txn.FenceStatement(a.s, b),
 	}
+
 	how := wasTried + "Do the call's work by hand, then resolve the branch. " + checkFirst
 	if txn.HasFence(b) {
 		how = byFence + "Then resolve the branch. "
@@ -104,6 +106,7 @@ func (a *adviser) manualAction(b *storage.Branch) {
 		how = "If the service has a fence table, run the statement in its database. " + ifChanged +
 			"Then resolve the branch. Without a fence table, do the following instead. " + how
 	}
+
 	unanswered := a.hasProblem(b, func(p txn.Problem) bool { return p.Status == protocol.BranchUnknown })
 	switch {
 	case a.report.Error != "" && txn.HasFence(b) && len(a.Actions) > 0:
@@ -168,10 +171,12 @@ func (a *adviser) resolve(branch int64, work *operator.Work, consequence string)
 	})
 }
 
+// hasProblem reports whether branch b has a problem that satisfies match.
 func (a *adviser) hasProblem(b *storage.Branch, is func(txn.Problem) bool) bool {
 	return slices.ContainsFunc(txn.Problems(a.s), func(p txn.Problem) bool { return p.Branch == b.ID && is(p) })
 }
 
+// deleteUndoSQL returns the statement that deletes the undo record of branch b.
 func deleteUndo(x string, b *storage.Branch) string {
 	return fmt.Sprintf("DELETE FROM undo_log WHERE xid = '%s' AND branch_id = %d", strings.ReplaceAll(x, "'", "''"), b.ID)
 }

@@ -36,7 +36,8 @@ func TestWorkByHandNeedsTheWordOfTheService(t *testing.T) {
 	}
 }
 
-// A node or the service may die between the work by hand and the resolve. A retry would then do the work again.
+// A node or the service may die after an operator has done the work by hand, but before the branch is resolved. A retry
+// would then do the work again, so the advice must warn against it.
 func TestAWithdrawnOfferWarnsAgainstRetries(t *testing.T) {
 	for _, kind := range []protocol.BranchType{protocol.TypeSaga, protocol.TypeTCC} {
 		s := &storage.State{

@@ -53,7 +53,7 @@ func Unanswered(x string, branch int64) error {
 	}
 }
 
-// remedyOf returns instructions for bringing a branch into a state that its service accepts as finished.
+// repairRemedy returns instructions for bringing a branch into a state that its service accepts as finished.
 //
 // It suggests manual work only if the service cannot finish the branch by itself. For example, an operator who deleted
 // an undo record merely because the service is down would keep half of a transaction that is being rolled back.

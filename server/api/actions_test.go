@@ -28,7 +28,7 @@ func TestAction(t *testing.T) {
 	require.Equal(t, []string{"resolve " + x + " 7 3 <b>paid</b> ann 127.0.0.1:50000\n"}, did)
 }
 
-// unread is a store that does not answer.
+// unavailableStore is a store whose transactions cannot be loaded.
 type unread struct{ storage.Store }
 
 func (unread) Load(context.Context, string) (storage.State, error) {
@@ -43,7 +43,7 @@ func TestAnActionWhoseEffectIsNotSeen(t *testing.T) {
 	require.Len(t, did, 1)
 }
 
-// Nothing of a request that is refused reaches the coordinator.
+// A refused request must not reach the coordinator.
 func TestRefusedActions(t *testing.T) {
 	var did []string
 	w := newWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
@@ -84,7 +84,7 @@ func TestCoordinatorsRefusalIsPassedOn(t *testing.T) {
 	require.Equal(t, refusal, err)
 }
 
-// slow is a coordinator whose services take a minute.
+// slowCoordinator is a coordinator whose actions take a minute, as if its services were slow.
 type slow struct{ decider }
 
 func (slow) Operate(ctx context.Context, _ string, _ operator.Action, _ string) error {
@@ -96,7 +96,8 @@ func (slow) Operate(ctx context.Context, _ string, _ operator.Action, _ string) 
 	}
 }
 
-// The connection ends after half a minute, and the operator would be told that the server has died.
+// The connection is closed after 30 seconds. If the server has not replied by then, the operator is told that the
+// server has died.
 func TestAnActionIsAnsweredBeforeItsConnectionEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, api: New(Config{Coordinator: slow{}, Store: memory.New()})}

@@ -22,7 +22,7 @@ const (
 // draws its charts from them.
 type activityLog struct {
 	mu sync.Mutex
-	// counted holds the values of the coordinator's counters at the previous sample.
+	// lastSample holds the values of the coordinator's counters at the previous sample.
 	counted   coordinator.Stats
 	intervals []operator.Interval
 }
@@ -56,6 +56,7 @@ func (s *Server) sampleActivity(backlog *operator.Backlog) []operator.Interval {
 	l := &s.recentActivity
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	start := time.Now().Truncate(activityInterval).UTC()
 	counts := s.cfg.Coordinator.Stats()
 	growth := growthSince(&l.counted, &counts)
@@ -65,13 +66,14 @@ func (s *Server) sampleActivity(backlog *operator.Backlog) []operator.Interval {
 	}
 	l.intervals = addInterval(l.intervals, growth)
 	l.intervals = addInterval(l.intervals, operator.Interval{Start: start, Backlog: backlog})
+
 	l.intervals = slices.DeleteFunc(l.intervals, func(i operator.Interval) bool {
 		return start.Sub(i.Start) > recentPeriod || i.Start.After(start) // the clock may have been set back
 	})
 	return slices.Clone(l.intervals)
 }
 
-// growthSince returns the increase of each counter from counted to now, and advances counted to now.
+// growthSince returns the increase of each counter from previous to current, and advances previous to current.
 func growthSince(counted, now *coordinator.Stats) operator.Interval {
 	advance := func(before *uint64, after uint64) uint64 {
 		growth := after - min(*before, after)
@@ -87,7 +89,7 @@ func growthSince(counted, now *coordinator.Stats) operator.Interval {
 	for bucket, n := range now.BeginTimes {
 		times[bucket] = advance(&counted.BeginTimes[bucket], n)
 		if times[bucket] > 0 {
-			i.BeginTimes = times[:bucket+1]
+			i.BeginTimes = times[:bucket+1] // omit the empty buckets at the end
 		}
 	}
 	return i
@@ -130,6 +132,7 @@ func (s *Server) activity(ctx context.Context, q *request) (any, error) {
 			a.Intervals = addInterval(a.Intervals, i)
 		}
 	}
+
 	var backlog *operator.Backlog
 	if !q.node {
 		backlog = s.backlog()

@@ -17,12 +17,13 @@ type examiner interface {
 	Examine(ctx context.Context, s *storage.State) ext.Report
 }
 
-// advise adds to d the actions that the operator can take, and the data needed for a manual repair.
+// advise adds to details the actions that the operator can take, and the data needed for a manual repair.
 func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d *operator.Details) {
 	report := ext.Report{Error: "this server cannot ask its clients"}
 	if c, ok := s.cfg.Coordinator.(examiner); ok {
 		report = c.Examine(ctx, state)
 	}
+
 	connected := func(b *storage.Branch) bool { return s.connected(state, b) }
 	a := advice.Advise(state, time.Now().UnixMilli(), connected, report)
 	d.Actions = a.Actions
@@ -35,6 +36,7 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 	if d.Awaits != "" && len(d.Sagas) > 0 {
 		markPassed(d.Sagas[len(d.Sagas)-1].States)
 	}
+
 	addArguments(state, d)
 	if !s.maySeeInputs(q) {
 		hideInputs(d)
@@ -45,6 +47,7 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 // resolve is always included, as part of the offered action.
 const maxArguments = 256 << 10
 
+// addArguments fills in the arguments of the branches in d, until their total size reaches maxArguments.
 func addArguments(state *storage.State, d *operator.Details) {
 	branches := slices.Collect(branchesOf(state))
 	for i, size := 0, 0; i < len(d.Parts) && size < maxArguments; i++ {

@@ -13,7 +13,8 @@ import (
 )
 
 func TestArgumentsNeedTheRoleOperate(t *testing.T) {
-	// shown counts the argument: once in the branch, and once in the work by hand.
+	// shown counts how often the argument appears in the response. It can appear once in the branch, and once in the
+	// instructions for manual repair.
 	shown := func(w *world, header ...string) int {
 		x := w.begin(func(g *storage.Global) {
 			g.Status = protocol.StatusCommitFailed

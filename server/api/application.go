@@ -36,7 +36,8 @@ type Gateway interface {
 	Request(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool
 }
 
-// application is a pseudo-role for route.needs. It marks the routes that are called by applications instead of users.
+// roleApplication is a pseudo-role for route.requiredRole. It marks the routes that are called by applications instead
+// of users.
 const application operator.Role = "application"
 
 const (
@@ -94,6 +95,7 @@ func (s *Server) readApplication(w http.ResponseWriter, h *http.Request, r *rout
 	return q, nil
 }
 
+// authenticateApplication identifies the application that sent a request. It refuses all requests from web pages.
 func (s *Server) authenticateApplication(h *http.Request) (from coordinator.Caller, err error) {
 	name := h.Header.Get(headerApplication)
 	switch {
@@ -117,6 +119,7 @@ func (s *Server) authenticateApplication(h *http.Request) (from coordinator.Call
 
 const nameRule = "use 1 to 64 letters, digits and - . _"
 
+// isValidName reports whether text is allowed as the id of an application or the name of an action.
 func isName(text string) bool {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._"
 	return text != "" && len(text) <= 64 && strings.TrimLeft(text, allowed) == ""

@@ -68,6 +68,7 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	case t.TimeoutMillis < 0 || t.TimeoutMillis > math.MaxInt32:
 		return nil, bad(fmt.Sprintf("use 1 to %d", math.MaxInt32), "timeoutMillis is out of range")
 	}
+
 	timeout := cmp.Or(t.TimeoutMillis, defaultTimeoutMillis)
 	digest := sha256.Sum256(fmt.Appendf(nil, "%d\n%s\n%s", timeout, t.Name, t.BusinessKey))
 	record := storage.Claim{
@@ -78,6 +79,7 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	q.xid = m.(*protocol.GlobalBeginResult).XID
 	switch earlier, repeated := storage.ParseClaim(ext.ParseBegin(head).Idempotency); {
 	case !repeated:
@@ -148,6 +150,7 @@ func (s *Server) awaitOutcome(ctx context.Context, q *request) (any, error) {
 	}
 }
 
+// progress asks the coordinator for the current status of the request's transaction.
 func (s *Server) progress(ctx context.Context, q *request) (operator.Progress, error) {
 	m, _, err := s.submit(ctx, q, &protocol.GlobalStatusRequest{Global: protocol.Global{XID: q.xid}}, nil)
 	if err != nil {

@@ -45,7 +45,7 @@ func forwardCredentials(r *http.Request) {
 	}
 }
 
-// Admitted reports whether the caller has the role needs. If not, it writes an error response to w. If the server does
+// Admitted reports whether the caller has requiredRole. If not, it writes an error response to w. If the server does
 // not require a login, every caller is admitted.
 func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator.Role) bool {
 	if s.cfg.Accounts == nil {
@@ -61,9 +61,9 @@ func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator
 	return err == nil
 }
 
-// authorize identifies the caller and checks that the caller has the role needs. All access decisions for operators go
-// through it. If the server does not require a login, the decision is left to allow, and the returned Person may be
-// empty. The error explains why access is denied.
+// authorize identifies the caller and checks that the caller has requiredRole. All access decisions for operators go
+// through it. If the server does not require a login, the decision is left to authorizeWithoutAccounts, and the
+// returned Person may be empty. The error explains why access is denied.
 func (s *Server) authorize(h *http.Request, needs operator.Role) (accounts.Person, error) {
 	if s.cfg.Accounts == nil {
 		return accounts.Person{}, s.allow(h, needs)
@@ -75,9 +75,10 @@ func (s *Server) authorize(h *http.Request, needs operator.Role) (accounts.Perso
 	if !protected && needs != anyone {
 		return accounts.Person{}, s.allow(h, needs)
 	}
+
 	who, err := s.authenticate(h)
 	switch {
-	case needs == anyone:
+	case needs == anyone: // the route requires no login, so a failed authentication does not matter
 		return who, sameSite(h)
 	case err != nil:
 		return who, err
@@ -97,6 +98,7 @@ func sameSite(h *http.Request) error {
 	return nil
 }
 
+// bearerToken returns the token in the request's Authorization header, or "" if there is none.
 func bearer(h *http.Request) string {
 	kind, secret, _ := strings.Cut(h.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(kind, "Bearer") {
@@ -176,6 +178,7 @@ func (s *Server) logout(ctx context.Context, q *request) (any, error) {
 // by returns the caller's name and address, for the audit log.
 func (q *request) by() accounts.By { return accounts.By{Name: q.who.Name, From: q.from} }
 
+// doneOrError returns the handler result of an action that has no response data: operator.Done, unless err is not nil.
 func done(err error) (any, error) {
 	if err != nil {
 		return nil, err
@@ -238,8 +241,8 @@ func (s *Server) removeToken(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Accounts.RemoveToken(ctx, q.who, q.from, q.request.PathValue("id")))
 }
 
-// SignOn logs users in through an OpenID Connect provider. Begin returns the provider's URL, and the state kept, which
-// the browser must bring back for End. See package signon for the implementation.
+// SignOn logs users in through an OpenID Connect provider. Begin returns the provider's URL and the state of the login.
+// The browser must bring that state back for End. See package signon for the implementation.
 type SignOn interface {
 	Begin(ctx context.Context) (address, kept string, err error)
 	End(ctx context.Context, kept string, query url.Values) (name string, role operator.Role, err error)
@@ -278,7 +281,7 @@ func (s *Server) signOn(ctx context.Context, q *request) (any, error) {
 	return s.toProvider(q, address, kept), nil
 }
 
-// toProvider redirects the browser to the identity provider, and stores the login state kept in a cookie.
+// redirectToProvider redirects the browser to the identity provider, and stores loginState in a cookie.
 func (s *Server) toProvider(q *request, address, kept string) redirect {
 	// Use SameSite=Lax, because the browser would not send a Strict cookie when the provider redirects back to us.
 	c := http.Cookie{Name: signOnCookie, Value: kept, Path: "/", MaxAge: signOnSeconds, HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: s.secure(q.request)}
@@ -305,13 +308,14 @@ func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	secret, err := s.cfg.Accounts.LoginElsewhere(ctx, name, role)
 	if err != nil {
 		return nil, err
 	}
 	q.reply.Add("Set-Cookie", s.sessionCookie(q.request, secret))
 	q.reply.Add("Set-Cookie", (&http.Cookie{Name: signOnCookie, Path: "/", MaxAge: -1}).String())
-	return redirect("../../../"), nil
+	return redirect("../../../"), nil // the console's root, relative to /api/v2/session/signed-on
 }
 
 // accountRoutes returns the endpoints for accounts, sessions and access tokens.

@@ -21,7 +21,8 @@ import (
 
 const password = "correct horse battery"
 
-// newProtectedWorld has a person with each role, and the header with that person's token.
+// newProtectedWorld returns a world that has one account for each role. tokens maps each role to an Authorization
+// header with that account's token.
 func newProtectedWorld(t testing.TB, change ...func(*Config)) (w *world, tokens map[operator.Role]string) {
 	w = newWorld(t, append(change, func(c *Config) {
 		c.Accounts = accounts.New(accounts.Config{
@@ -44,7 +45,7 @@ func newProtectedWorld(t testing.TB, change ...func(*Config)) (w *world, tokens 
 	return w, tokens
 }
 
-// Each path has a role, and answers nobody who has less.
+// Each route requires a role, and refuses callers who have a lower role.
 func TestEachPathNeedsItsRole(t *testing.T) {
 	var did []string
 	w, tokens := newProtectedWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
@@ -85,7 +86,7 @@ func TestEachPathNeedsItsRole(t *testing.T) {
 	require.False(t, w.api.Admitted(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil), operator.Read))
 }
 
-// The audit record names the account, whatever the request says.
+// The audit record names the caller's account, even if the request body names another user.
 func TestActionsNameTheAccount(t *testing.T) {
 	var did []string
 	w, tokens := newProtectedWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
@@ -96,7 +97,7 @@ func TestActionsNameTheAccount(t *testing.T) {
 	require.Equal(t, []string{"retry " + x + " 0 0 r operate 10.0.0.7:400\n"}, did)
 }
 
-// browser asks with the cookies that it was given.
+// browser returns a client that stores cookies and sends them back, like a browser.
 func (w *world) browser(t *testing.T) *operator.Client {
 	jar, err := cookiejar.New(nil)
 	require.NoError(t, err)
@@ -147,8 +148,8 @@ func TestSession(t *testing.T) {
 	require.Equal(t, operator.CodeLogin, code(err))
 }
 
-// The cookie is of no use to scripts in a page, to pages of other sites, and where TLS is there
-// without it.
+// The session cookie is hidden from scripts in a page, and is not accepted from pages of other sites. If the server
+// uses TLS, the cookie is not sent without TLS.
 func TestCookie(t *testing.T) {
 	w, _ := newProtectedWorld(t, func(c *Config) { c.Secure = true })
 	const kind = "Content-Type: application/json"
@@ -182,7 +183,7 @@ func TestCookie(t *testing.T) {
 	}
 }
 
-// A question that one node passes on to others is answered in the name of who asks.
+// When a node forwards a query, the other nodes authenticate the original caller.
 func TestOtherNodesKnowWhoAsks(t *testing.T) {
 	w, tokens := newProtectedWorld(t)
 	follower := newWorld(t, func(c *Config) {
@@ -194,7 +195,7 @@ func TestOtherNodesKnowWhoAsks(t *testing.T) {
 	require.Equal(t, http.StatusUnauthorized, status, answer)
 }
 
-// elsewhere knows one person, by the code 1.
+// fakeIdentityProvider is an OpenID Connect provider with a single user, whose authorization code is 1.
 type elsewhere struct{}
 
 func (elsewhere) Begin(context.Context) (address, kept string, err error) {
@@ -240,7 +241,7 @@ func TestLoginElsewhere(t *testing.T) {
 	require.False(t, self.Local)
 }
 
-// An account can be changed and removed whatever its name is.
+// An account can be changed and removed even if its name has characters that are special in a URL path.
 func TestNamesInPaths(t *testing.T) {
 	w, tokens := newProtectedWorld(t)
 	_, w.Token, _ = strings.Cut(tokens[operator.Administer], "Bearer ")
@@ -249,7 +250,7 @@ func TestNamesInPaths(t *testing.T) {
 		require.NoError(t, w.ChangeAccount(t.Context(), name, operator.AccountChange{Role: operator.Operate}), name)
 		require.NoError(t, w.RemoveAccount(t.Context(), name, 0), name)
 	}
-	for _, name := range []string{".", ".."} { // which lead elsewhere in a path
+	for _, name := range []string{".", ".."} { // in a URL, these names would refer to another path
 		require.ErrorContains(t, w.AddAccount(t.Context(), operator.NewAccount{Name: name, Role: operator.Read, Password: password}), "add a letter")
 	}
 }

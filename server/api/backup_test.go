@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// file is a download of so many bytes, which then fails with err.
+// fakeDownload is a Download that writes the given number of bytes, and then returns err.
 type file struct {
 	bytes  int
 	err    error

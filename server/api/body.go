@@ -157,6 +157,7 @@ func decodeMember(key string, value []byte, into any) error {
 		if !strings.EqualFold(name, key) {
 			continue
 		}
+		// Decode an object that has only this member, so that the options in the field's tag apply.
 		if json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, value), into) == nil {
 			return nil
 		}

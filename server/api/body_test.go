@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// sendChunked returns what a route reads from a body of unknown length.
+// sendChunked sends a body of unknown length to a route, and returns the value that the route decodes from it.
 func sendChunked(r route, charset, body string) (any, error) {
 	h := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body))
 	h.ContentLength = -1
@@ -56,8 +56,8 @@ func TestBodiesInOtherEncodings(t *testing.T) {
 		{"GBK", unicode.UTF8, "£5"},
 		{"Big5", unicode.UTF8, "José"},
 		{"EUC-KR", unicode.UTF8, "Émile"},
-		{"GBK", simplifiedchinese.GBK, "谢谢"},   // two Cyrillic letters in UTF-8
-		{"GBK", simplifiedchinese.GBK, "id目录"}, // a Latin letter and a fraction
+		{"GBK", simplifiedchinese.GBK, "谢谢"},   // read as UTF-8, these bytes are two Cyrillic letters
+		{"GBK", simplifiedchinese.GBK, "id目录"}, // read as UTF-8, they end with a Latin letter and a fraction
 		{"GBK", simplifiedchinese.GBK, "A楼"},
 		{"GBK", simplifiedchinese.GBK, "VIP票"},
 		{"utf-16", unicode.UTF8, "café"},

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// anyone is a pseudo-role for route.needs. It marks the routes that require no login.
+// roleAnyone is a pseudo-role for route.requiredRole. It marks the routes that require no login.
 const anyone operator.Role = "anyone"
 
 // allow authorizes a request on a server that has no accounts. Anyone who can reach the port may read. Changes are

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Each row is a request from this machine to 127.0.0.1:8091 with other headers.
+// Each case is a request from this machine to 127.0.0.1:8091, changed by the given headers.
 func TestWhoMayAct(t *testing.T) {
 	for name, test := range map[string]struct {
 		header string

@@ -31,8 +31,8 @@ type keyCache struct {
 	lookups map[string]keyLookup
 }
 
-// keyLookup is the result of the latest search for a transaction, which took place at the time at. key may be empty
-// even if found is true, because business keys are optional.
+// keyLookup is the result of the latest search for a transaction. key may be empty even if found is true, because
+// business keys are optional.
 type keyLookup struct {
 	key   string
 	found bool
@@ -52,13 +52,14 @@ func (s *Server) recentHazards() []operator.Hazards {
 	return s.cfg.Hazards.Recent()
 }
 
-// addBusinessKeys fills in the missing business keys of the hazard examples in all.
+// addBusinessKeys fills in the missing business keys of the hazard examples in groups.
 func (s *Server) addBusinessKeys(ctx context.Context, all []operator.Hazards) {
 	ctx, cancel := context.WithTimeout(ctx, keyLookupTime)
 	defer cancel()
 	s.keys.mu.Lock()
 	earlier := s.keys.lookups
 	s.keys.mu.Unlock()
+
 	lookups := map[string]keyLookup{}
 	for _, kind := range all {
 		for i := range kind.Examples {
@@ -78,6 +79,7 @@ func (s *Server) addBusinessKeys(ctx context.Context, all []operator.Hazards) {
 			e.Key = l.key
 		}
 	}
+
 	s.keys.mu.Lock()
 	defer s.keys.mu.Unlock()
 	s.keys.lookups = lookups

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// countedLoads is a store that counts the transactions that are read.
+// loadCountingStore is a store that counts the calls of Load.
 type countedLoads struct {
 	storage.Store
 	loads *int

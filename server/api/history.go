@@ -81,7 +81,7 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 	switch {
 	case errors.Is(err, history.ErrCursor):
 		return own, errCursor
-	case err != nil:
+	case err != nil: // the other nodes may still be able to answer
 	case s.suffices(&f, &own):
 		return own, nil
 	default:
@@ -140,9 +140,9 @@ func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool
 // rollbacks.
 const lookupTimeout = 3 * time.Second
 
-// finished returns the details of a transaction that is no longer open. It prefers the record in the history, and falls
-// back to the outcome in state. unknown is the store's "not found" error if the store does not have the outcome either,
-// and is returned when the history has no record.
+// finishedDetails returns the details of a transaction that is no longer open. It prefers the record in the history,
+// and falls back to the outcome in state. notFoundErr is the store's "not found" error if the store does not have the
+// outcome either, and is returned when the history has no record.
 func (s *Server) finished(ctx context.Context, q *request, state *storage.State, unknown error) (any, error) {
 	f := operator.Finished{XID: q.xid, Status: state.Outcome.String()}
 	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)

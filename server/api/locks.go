@@ -19,8 +19,8 @@ func (f *lockFilter) selects(table, key string) bool {
 	return (f.table == "" || f.table == table) && (f.key == "" || f.key == key)
 }
 
-// lockCursor is a position in the list of locks. The list continues at the transaction whose id is at, after skipping
-// the given number of its rows. If that transaction has ended, the list continues at the next transaction.
+// lockCursor is a position in the list of locks. The list continues at the transaction with the id transactionID, after
+// skipping the first skipRows of its rows. If that transaction has ended, the list continues at the next transaction.
 type lockCursor struct {
 	at   int64
 	rows int
@@ -56,6 +56,8 @@ func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 		return nil, err
 	}
 	list := &lockList{filter: f, limit: limit, from: from, page: operator.Page[operator.Lock]{Items: []operator.Lock{}}}
+
+	// If the request names a transaction, only that transaction has to be read.
 	if x := q.text("xid"); x != "" {
 		state, err := s.cfg.Store.Load(ctx, x)
 		if err == nil && !state.Finished() {
@@ -69,7 +71,7 @@ func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 		}
 	}
 	next, err := s.scan(ctx, max(0, from.at-1), list.add)
-	if list.page.Next == "" && next != "" {
+	if list.page.Next == "" && next != "" { // the scan reached its limit before the page was full
 		id, _ := strconv.ParseInt(next, 10, 64)
 		list.page.Next = lockCursor{at: id + 1}.String()
 	}

@@ -56,7 +56,7 @@ func (s *Server) membersNow(ctx context.Context) ([]operator.Member, error) {
 
 const longestName = 64
 
-// refusal returns an error if action a cannot be applied to the named node. all lists the current members.
+// checkMemberAction returns an error if action a cannot be applied to the named node.
 func refusal(all []operator.Member, name string, a *operator.MemberAction) error {
 	i := slices.IndexFunc(all, func(m operator.Member) bool { return m.Name == name })
 	if a.Kind == operator.AddNode {
@@ -78,7 +78,7 @@ func refusal(all []operator.Member, name string, a *operator.MemberAction) error
 	return bad("give add-node, remove-node or pass-lead", fmt.Sprintf("there is no action %.80q here", string(a.Kind)))
 }
 
-// refuseNew returns an error if a node cannot be added. known is the index in all of the member with the same name, or
+// checkAddNode returns an error if a node cannot be added. sameName is the index of the member with the same name, or
 // negative if there is none.
 func refuseNew(all []operator.Member, known int, name, address string) error {
 	strange := func(r rune) bool {
@@ -91,6 +91,7 @@ func refuseNew(all []operator.Member, known int, name, address string) error {
 	if number, e := strconv.Atoi(port); err != nil || e != nil || host == "" || number < 1 || number > 65535 {
 		return bad("give host:port, as the other nodes reach the new one", fmt.Sprintf("%.80q is no address of a node", address))
 	}
+
 	for i, m := range all {
 		if m.Address == address && i != known {
 			return failed(operator.CodeConflict, "give the new node an address of its own", "node "+m.Name+" has the address "+address)
@@ -131,6 +132,7 @@ func refuseToRemove(all []operator.Member, m *operator.Member) error {
 			silent = append(silent, other.Name)
 		}
 	}
+
 	switch {
 	case m.Role == operator.Leaving:
 		return failed(operator.CodeConflict, "stop its server", "node "+m.Name+" was removed already")

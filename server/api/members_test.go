@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// nodes describes members as "a leader, b follower away": each but those that are away answers.
+// parseMembers builds a list of members from a text such as "a leader, b follower away". A member is reachable unless
+// it is marked as away.
 func nodes(text string) (all []operator.Member) {
 	for part := range strings.SplitSeq(text, ", ") {
 		words := strings.Fields(part)
@@ -25,7 +26,7 @@ func TestWhatWouldHarmAClusterIsRefused(t *testing.T) {
 		nodes      string
 		kind       operator.Kind
 		name, to   string
-		code, want string // none: it is done
+		code, want string // empty if the action is allowed
 	}{
 		{"a leader", add, "b", "b:8091", "", ""},
 		{"a leader", add, "", "b:8091", operator.CodeBadRequest, "cannot be the name of a node"},
@@ -68,7 +69,7 @@ func TestWhatWouldHarmAClusterIsRefused(t *testing.T) {
 	}
 }
 
-// A node that does not lead asks the leader what is possible, and has the change made itself.
+// A follower gets the members from the leader to validate a change, and then requests the change itself.
 func TestAnyNodeChangesTheMembers(t *testing.T) {
 	var changes []string
 	leader := newWorld(t, func(c *Config) {

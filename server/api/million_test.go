@@ -14,9 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// BenchmarkMillion asks each question while a million transactions with two branches are live
-// and others are begun all the time. It reports how long the answers took: half of them at most, and
-// the longest, to which a busy machine adds its own pauses.
+// BenchmarkMillion runs each query while a million transactions with two branches are open, and new transactions begin
+// continuously. It reports the median and the maximum latency. On a busy machine, the maximum includes the machine's
+// own pauses.
 func BenchmarkMillion(b *testing.B) {
 	w := newWorld(b)
 	begin := func(id int64) {

@@ -78,6 +78,7 @@ func (s *Server) askLeader(w http.ResponseWriter, h *http.Request) {
 		s.fail(w, failed(operator.CodeUnavailable, again, "the cluster has no leader now"))
 		return
 	}
+
 	r, err := http.NewRequestWithContext(h.Context(), http.MethodGet, "http://"+leader+h.URL.RequestURI(), nil)
 	if err != nil {
 		s.fail(w, err)
@@ -103,8 +104,8 @@ type part[T any] struct {
 	err   error
 }
 
-// gather calls ask for all other nodes in parallel, and returns their results. It returns nil if q itself comes from
-// another node, which merges the results on its own.
+// queryPeers calls query for all other nodes in parallel, and returns their results. It returns nil if q itself comes
+// from another node, which merges the results on its own.
 func gather[T any](ctx context.Context, s *Server, q *request, ask func(context.Context, *operator.Client) (T, error)) []part[T] {
 	if s.cfg.Nodes == nil || q.node {
 		return nil

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// position is a node's in a cluster with a leader.
+// fakeCluster is a Cluster with a fixed leader and fixed members. It records requested changes.
 type position struct {
 	leads   bool
 	leader  string
@@ -49,7 +49,7 @@ func TestStuckTransactions(t *testing.T) {
 			known.Retrying = append(known.Retrying, x)
 		}
 	}
-	known.Parked = append(known.Parked, node+":999999") // it has just ended
+	known.Parked = append(known.Parked, node+":999999") // a transaction that has just ended
 	f := operator.Filter{Stuck: true, Limit: 2}
 	var have []string
 	for {
@@ -67,14 +67,14 @@ func TestStuckTransactions(t *testing.T) {
 	require.Equal(t, want[3:4], xids(page))
 }
 
-// A node that takes long to look at what is stuck answers in time with what it has, and where the list goes on.
+// If a node is slow to load the stuck transactions, it replies in time with a shorter page and a cursor for the rest.
 func TestASlowStoreShortensThePage(t *testing.T) {
 	var known coordinator.Trouble
 	w := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
 	for range 3 {
 		known.Parked = append(known.Parked, w.begin(func(g *storage.Global) { g.Status = protocol.StatusRollbackFailed }))
 	}
-	w.api.colleagues.timeout = 0 // is over at once
+	w.api.colleagues.timeout = 0 // the time limit expires immediately
 	f := operator.Filter{Stuck: true}
 	for i, x := range known.Parked {
 		page, err := w.Transactions(t.Context(), f)
@@ -85,7 +85,7 @@ func TestASlowStoreShortensThePage(t *testing.T) {
 	}
 }
 
-// A transaction that its application has forgotten is stuck when others ask for its rows in vain.
+// A transaction that its application has forgotten counts as stuck when other transactions are refused its rows.
 func TestWhatKeepsOthersWaitingIsStuck(t *testing.T) {
 	var known coordinator.Trouble
 	w := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
@@ -119,8 +119,8 @@ func TestWhatKeepsOthersWaitingIsStuck(t *testing.T) {
 	require.False(t, details.Parts[0].Gone)
 }
 
-// A service that waits for a lock in its database asks for nothing: its transaction shows by its age. The ids of several servers are
-// not in the order of time.
+// A service that waits for a lock in its own database sends no requests, so only the transaction's age shows that it is
+// stuck. The test uses the id ranges of several servers, because ids from different servers are not ordered by time.
 func TestWhatLingersIsStuck(t *testing.T) {
 	w := newWorld(t)
 	aged := func(name string, seconds int64) func(*storage.Global) {
@@ -128,7 +128,7 @@ func TestWhatLingersIsStuck(t *testing.T) {
 	}
 	w.begin(nil)
 	w.begin(aged("buy", 20))
-	w.ids += 1 << storage.SequenceBits // another server's
+	w.ids += 1 << storage.SequenceBits // continue in the id range of another server
 	lingers := w.begin(aged("buy", 40), "stock:1")
 	w.begin(aged("$Saga_buy", 50))
 	w.ids += 1 << storage.SequenceBits
@@ -147,8 +147,8 @@ func TestWhatLingersIsStuck(t *testing.T) {
 	require.Equal(t, []any{2, 0, empty}, []any{o.Lingering, o.Blocking, o.Oldest.XID})
 }
 
-// Of the nodes that share a store, one may know that others wait for the rows of a transaction, and only the one that was asked looks
-// through the store.
+// When nodes share a store, only one of them may know that a transaction blocks others, so their lists are merged. Only
+// the node that received the request scans the store.
 func TestNodesTellTogetherWhatIsStuck(t *testing.T) {
 	var nodes []storage.Node
 	var known coordinator.Trouble
@@ -178,7 +178,7 @@ func TestNodesTellTogetherWhatIsStuck(t *testing.T) {
 	require.EqualValues(t, 2, scans.n.Load())
 }
 
-// countedScans is a store that counts who looks through it.
+// scanCountingStore is a store that counts the calls of Scan.
 type countedScans struct {
 	storage.Store
 	n atomic.Int32
@@ -209,7 +209,7 @@ func TestManyTimeOutsAreATrouble(t *testing.T) {
 	}
 }
 
-// The nodes that share a store time out transactions for each other.
+// Nodes that share a store time out each other's transactions, so the timeout rate must be computed over all nodes.
 func TestTimeOutsAreComparedWithWhatAllHaveBegun(t *testing.T) {
 	var nodes []storage.Node
 	all := func(c *Config) { c.Nodes = func() []storage.Node { return nodes } }
@@ -228,14 +228,15 @@ func TestTimeOutsAreComparedWithWhatAllHaveBegun(t *testing.T) {
 	require.Contains(t, o.Warnings[0].Found, "because they took too long: 11.")
 }
 
-// The metrics count those that keep others waiting. They are wanted most while the store does not answer.
+// The metrics include the number of blocking transactions. Metrics matter most while the store is not responding, so
+// Blocking must not hang then.
 func TestBlockingDoesNotWaitForTheStore(t *testing.T) {
 	known := coordinator.Trouble{Blockers: []coordinator.Blocker{{XID: "a"}, {XID: "b"}}}
 	w := newWorld(t, func(c *Config) { c.Coordinator, c.Store = troubled{&known}, silent{c.Store} })
 	require.Zero(t, w.api.Blocking(context.Background()))
 }
 
-// silent is a store that does not answer.
+// hangingStore is a store that does not respond.
 type silent struct{ storage.Store }
 
 func (silent) Load(ctx context.Context, _ string) (storage.State, error) {
@@ -243,7 +244,7 @@ func (silent) Load(ctx context.Context, _ string) (storage.State, error) {
 	return storage.State{}, ctx.Err()
 }
 
-// troubled is a decider whose trouble changes.
+// troubledCoordinator is a coordinator whose diagnostics the test can change while it runs.
 type troubled struct{ now *coordinator.Trouble }
 
 func (c troubled) Stats() coordinator.Stats     { return coordinator.Stats{Begun: 1} }
@@ -252,7 +253,8 @@ func (c troubled) Operate(_ context.Context, _ string, _ operator.Action, _ stri
 	return nil
 }
 
-// Each of the nodes that share a store knows who waits for what it was asked for itself.
+// When nodes share a store, each node knows only the waits of the requests that it received, so the results of all
+// nodes are merged.
 func TestNodesAnswerTogether(t *testing.T) {
 	var nodes []storage.Node
 	all := func() []storage.Node { return nodes }
@@ -289,7 +291,7 @@ func TestNodesAnswerTogether(t *testing.T) {
 	require.Len(t, waits.Items, 1)
 }
 
-// A follower passes questions on to the leader, and no node passes on what another asks.
+// A follower forwards queries to the leader. A query that another node has forwarded is not forwarded again.
 func TestFollowerAsksTheLeader(t *testing.T) {
 	leader := newWorld(t, func(c *Config) { c.Cluster = position{leads: true} })
 	x := leader.begin(nil)
@@ -331,7 +333,8 @@ func TestPagesOfNodesAreMerged(t *testing.T) {
 	require.Equal(t, page("3", "1", "2", "3"), merge(9, page("3", "1", "3"), page("", "2", "4")), "the first page has not told of 4")
 }
 
-// The other node is not asked for the key, which it may not know.
+// The filter by business key is not sent to the other node, which may not support it. The requesting node applies the
+// filter itself.
 func TestWhatIsStuckAtAnotherNodeIsFoundByItsKey(t *testing.T) {
 	var known coordinator.Trouble
 	other := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })

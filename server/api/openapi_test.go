@@ -22,7 +22,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write openapi.json instead of comparing it")
 
-// The document is that of the routes that are served, and of the values that they answer with.
+// openapi.json must match the routes that the server has, and the types of their responses.
 func TestDocumentDescribesTheRoutes(t *testing.T) {
 	const path = "openapi.json"
 	text, err := json.MarshalIndent(newDescription(t).all(), "", "  ")
@@ -38,12 +38,12 @@ func TestDocumentDescribesTheRoutes(t *testing.T) {
 
 type object = map[string]any
 
-// description writes the document.
+// documentBuilder generates the OpenAPI document.
 type description struct {
 	t *testing.T
-	// comments are those of package operator: of "Type", and of "Type.Field".
+	// comments holds the doc comments of package operator, under the keys "Type" and "Type.Field".
 	comments map[string]string
-	// words are the constants of the types that have some.
+	// enumValues holds the values of the constants of each type that has constants.
 	words   map[string][]string
 	schemas object
 }
@@ -60,7 +60,7 @@ func newDescription(t *testing.T) *description {
 	return d
 }
 
-// read gathers comments and constants.
+// collect is a visitor for ast.Inspect that records doc comments and constants.
 func (d *description) read(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.GenDecl:
@@ -165,7 +165,7 @@ func (d *description) operation(r *route) object {
 		"security":  []object{{"token": []string{}}, {"session": []string{}}, {}},
 		"responses": object{"200": answer, "default": body("why there is none", operator.Error{})},
 	}
-	if _, leads := r.result.(redirect); leads { // which has no value
+	if _, leads := r.result.(redirect); leads { // a redirect has no body
 		o["responses"] = object{"302": object{"description": "the browser goes on elsewhere"}, "default": body("why it does not", operator.Error{})}
 	}
 	if r.body != nil {
@@ -188,7 +188,7 @@ func requiredHeader(name, about string, longest int) object {
 	return object{"name": name, "in": "header", "required": true, "description": about, "schema": schema}
 }
 
-// name is an operation's in programs that are generated from the document.
+// name returns the route's operationId, which names the operation in clients that are generated from the document.
 func (r *route) name() string {
 	name := strings.ToLower(r.method)
 	for part := range strings.FieldsFuncSeq(r.path, func(c rune) bool { return strings.ContainsRune("/{}.-", c) }) {
@@ -197,7 +197,7 @@ func (r *route) name() string {
 	return name
 }
 
-// schema describes the values of a type; about is the comment of the field that has them.
+// schema returns the JSON schema of type t. about is the doc comment of the field that has this type.
 func (d *description) schema(t reflect.Type, about string) object {
 	s := object{}
 	switch {
@@ -230,7 +230,7 @@ func (d *description) schema(t reflect.Type, about string) object {
 	return s
 }
 
-// define describes a struct under its name, which it returns.
+// define adds the schema of a struct type to the document, and returns the schema's name.
 func (d *description) define(t reflect.Type) string {
 	name := t.Name()
 	if generic, of, ok := strings.Cut(name, "["); ok {
@@ -240,7 +240,7 @@ func (d *description) define(t reflect.Type) string {
 		return name
 	}
 	s := object{"type": "object"}
-	d.schemas[name] = s // first, as a type may contain itself
+	d.schemas[name] = s // register the schema before its fields, because a type may contain itself
 	properties := object{}
 	required := []string{}
 	for _, f := range reflect.VisibleFields(t) {
@@ -277,7 +277,7 @@ func TestDocumentIsServed(t *testing.T) {
 	require.JSONEq(t, string(document), answer)
 }
 
-// Each path answers with a value of the type that the document describes, and with nothing else.
+// Each GET route responds with a value of the type that the document describes, without any additional fields.
 func TestAnswersAreAsDescribed(t *testing.T) {
 	w, tokens := newProtectedWorld(t)
 	x := w.begin(nil, "stock:1")

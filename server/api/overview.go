@@ -24,11 +24,13 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 	held := s.storeCounts()
 	trouble := s.cfg.Coordinator.Trouble()
 	o := operator.Overview{
-		Version: s.cfg.Build.Version, Commit: s.cfg.Build.Commit, Node: s.cfg.Address, Store: s.cfg.Place, Started: s.started.UTC(), Now: time.Now().UTC(), Ready: "ok",
+		Version: s.cfg.Build.Version, Commit: s.cfg.Build.Commit, Node: s.cfg.Address, Store: s.cfg.Place,
+		Started: s.started.UTC(), Now: time.Now().UTC(), Ready: "ok",
 		Open: held.Globals, Branches: held.Branches, Locks: held.Locks,
 		Begun: counts.Begun, Committed: counts.Committed, RolledBack: counts.RolledBack, TimedOut: counts.TimedOut, Conflicts: counts.LockConflicts,
 		BeginTimes:  timesOf(counts.BeginTimes),
-		ForOperator: len(trouble.Parked), Retrying: len(trouble.Retrying), Blocking: len(s.blocking(ctx, &trouble)), TimeOuts: timeOuts(&trouble.Late), Nodes: s.nodes(), Away: append([]operator.Away{}, trouble.Away...),
+		ForOperator: len(trouble.Parked), Retrying: len(trouble.Retrying), Blocking: len(s.blocking(ctx, &trouble)),
+		TimeOuts: timeOuts(&trouble.Late), Nodes: s.nodes(), Away: append([]operator.Away{}, trouble.Away...),
 		HotRows: trouble.HotRows, Warnings: []operator.Warning{}, Hazards: s.recentHazards(),
 	}
 	if s.cfg.Notices != nil {
@@ -40,6 +42,7 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 	if err := s.cfg.Ready(); err != nil {
 		o.Ready = err.Error()
 	}
+
 	oldest, lingering := s.longRunning(ctx, q)
 	o.Lingering = len(lingering)
 	if oldest != nil {
@@ -69,6 +72,7 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 			add(&o, &p.value)
 		}
 	}
+
 	if !q.node {
 		// Only the node that merges the results does this. The timeout rate must be judged over all nodes, because
 		// nodes that share a store time out each other's transactions.
@@ -88,7 +92,7 @@ func timesOf(counts coordinator.Times) []operator.Times {
 	return times
 }
 
-// cachedCounts caches the store's statistics until the time until.
+// cachedCounts caches the store's statistics.
 type cachedCounts struct {
 	mu    sync.Mutex
 	held  storage.Stats
@@ -135,6 +139,7 @@ func add(o, part *operator.Overview) {
 	o.Blocking = max(o.Blocking, part.Blocking)          // several nodes may report the same blocker
 	o.Lingering = max(o.Lingering, part.Lingering)       // only a cluster's leader sees these
 	o.ForOperator = max(o.ForOperator, part.ForOperator) // each node finds most of these at startup
+
 	for _, n := range part.Notices {
 		if !slices.Contains(o.Notices, n) { // every node may report the same service
 			o.Notices = append(o.Notices, n)
@@ -146,10 +151,12 @@ func add(o, part *operator.Overview) {
 			o.Warnings = append(o.Warnings, w)
 		}
 	}
+
 	if o.Oldest == nil {
 		o.Oldest = part.Oldest
 	}
 	o.HotRows = operator.Hottest(slices.Concat(o.HotRows, part.HotRows))
+	// Merge the lists of resources that are not carrying out their phase-two requests.
 	for _, away := range part.Away {
 		i := slices.IndexFunc(o.Away, func(a operator.Away) bool { return a.Resource == away.Resource })
 		if i < 0 {

@@ -24,7 +24,7 @@ func TestNextWithDigits(t *testing.T) {
 	} {
 		require.Equal(t, test.want, nextWithDigits(test.after, test.digits), "%d %s", test.after, test.digits)
 	}
-	rapid.Check(t, func(t *rapid.T) { // compared with looking at each number
+	rapid.Check(t, func(t *rapid.T) { // compare with a linear search
 		after := rapid.Int64Range(0, 3000).Draw(t, "after")
 		digits := strconv.Itoa(rapid.IntRange(1, 400).Draw(t, "digits"))
 		want := after + 1
@@ -43,7 +43,7 @@ func TestDigitsOf(t *testing.T) {
 	}
 }
 
-// The transactions between those that are looked for cost nothing.
+// A search by XID prefix finds the matching transactions, and skips the id ranges between them.
 func TestTransactionsByTheBeginningOfTheirIDs(t *testing.T) {
 	w := newWorld(t)
 	var want []string

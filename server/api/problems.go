@@ -40,7 +40,8 @@ func problemOf(state *storage.State, item *operator.Transaction) operator.Proble
 	return problemAt(state, item, (*storage.Branch).Service)
 }
 
-// problemAt implements problemOf. service returns the name of the service to which a failing branch is attributed.
+// problemForService implements problemOf. service returns the name of the service to which a failing branch is
+// attributed.
 func problemAt(state *storage.State, item *operator.Transaction, service func(*storage.Branch) string) operator.Problem {
 	g := &state.Global
 	p := operator.Problem{Service: g.ApplicationID}
@@ -73,6 +74,7 @@ func problemAt(state *storage.State, item *operator.Transaction, service func(*s
 	default:
 		p.Kind = operator.ProblemRetrying
 	}
+
 	// Users' scripts store problem IDs, so the hashed text must not change.
 	sum := sha256.Sum256(fmt.Appendf(nil, `{"" %q %q %q %q} %t %s`,
 		p.Kind, p.Service, p.Resource, p.Table, txn.Commits(state), variable.ReplaceAllString(message, "0")))

@@ -136,7 +136,7 @@ func TestLocks(t *testing.T) {
 	require.Equal(t, all[3:], list(operator.LockFilter{Table: "stock", Key: "3"}), "asked of the store by the row's key")
 }
 
-// Credentials in the ids of resources and in settings never leave the server.
+// Credentials in resource ids and in settings never appear in a response.
 func TestCredentialsAreHidden(t *testing.T) {
 	const id = "root:secret@tcp(10.0.0.9:3306)/shop"
 	w := newWorld(t, func(c *Config) {

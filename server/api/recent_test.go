@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive/sqlite"
 )
 
-// steady is a coordinator that begins and rolls back one transaction a second.
+// steadyCoordinator is a coordinator that begins and rolls back one transaction per second.
 type steady struct {
 	decider
 	started time.Time
@@ -31,7 +31,7 @@ func (s steady) Stats() coordinator.Stats {
 	return coordinator.Stats{Begun: n, RolledBack: n, BeginTimes: coordinator.Times{1: n}}
 }
 
-// remoteStore stands for a database, in which counting is expensive.
+// remoteStore simulates a database, in which counting is expensive.
 type remoteStore struct{ storage.Store }
 
 func (remoteStore) ReadsAtOnce() bool    { return false }
@@ -57,7 +57,7 @@ func TestTheFirstRequestGetsTheLastHour(t *testing.T) {
 	})
 }
 
-// withNodes makes servers the other nodes of a world.
+// withNodes returns an option for newWorld that adds servers as the other nodes.
 func withNodes(servers ...*httptest.Server) func(*Config) {
 	nodes := []storage.Node{{Address: node}}
 	for _, s := range servers {
@@ -82,7 +82,7 @@ func TestActivityIsSummedOverNodes(t *testing.T) {
 	}
 }
 
-// withRollbacks gives a world a new history with n rollbacks.
+// withRollbacks returns an option for newWorld that creates a history with n rollbacks.
 func withRollbacks(t *testing.T, n int, ended int64) func(*Config) {
 	return func(c *Config) {
 		c.History = history.New(history.Config{

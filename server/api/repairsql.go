@@ -20,6 +20,7 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 			return nil, bad(`give a JSON array such as ["stock.count"]`, "the parameter "+name+" cannot be read")
 		}
 	}
+
 	find := s.openReports
 	if q.yes("audit") {
 		find = s.auditReports
@@ -40,6 +41,7 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	if len(resources) > 1 {
 		return nil, bad("choose one resource: "+strings.Join(resources, ", "), "a script is for one database, and these rows are in several")
 	}
+
 	repair := repairsql.Script(reports, options)
 	repair.More = repair.More || more
 	return repair, nil
@@ -60,13 +62,14 @@ func (s *Server) openReports(ctx context.Context, q *request) (reports []repairs
 	for _, r := range recorded {
 		past[r.XID] = append(past[r.XID], r)
 	}
+
 	for _, item := range stuck {
 		state, err := s.cfg.Store.Load(ctx, item.XID)
 		if err != nil {
 			return nil, false, err
 		}
 		latest := coordinator.Differences(&state)
-		if latest == nil && item.Problem.Table == "" {
+		if latest == nil && item.Problem.Table == "" { // not a dirty rollback
 			continue
 		}
 		if latest == nil { // without a report, the script lists it for manual repair

@@ -24,7 +24,7 @@ type route struct {
 	// path is relative to Prefix. It may contain wildcards such as {xid}.
 	path    string
 	summary string
-	// needs is the role that the caller must have, or one of the pseudo-roles anyone and application.
+	// requiredRole is the role that the caller must have, or one of the pseudo-roles roleAnyone and roleApplication.
 	needs operator.Role
 	// people is true if the endpoint exists only on servers that support accounts.
 	people bool
@@ -43,7 +43,7 @@ type route struct {
 	answer func(*Server, context.Context, *request) (any, error)
 }
 
-// parameter describes a query parameter. about is its description in the OpenAPI document.
+// parameter describes a query parameter. Its description appears in the OpenAPI document.
 type parameter struct {
 	name  string
 	kind  kind
@@ -73,10 +73,10 @@ type request struct {
 	reply http.Header
 	// who is the authenticated user. It is empty for an anonymous request.
 	who accounts.Person
-	// caller is the authenticated application, on application routes. key is a hash of the application's id and the
-	// request's idempotency key.
+	// caller is the authenticated application, on application routes.
 	caller coordinator.Caller
-	key    [16]byte
+	// keyHash is a hash of the application's id and the request's idempotency key.
+	key [16]byte
 	// from is the client's address.
 	from string
 	// node is true if the request comes from another node, which wants only this node's own data.
@@ -100,7 +100,7 @@ func (q *request) number(name string, otherwise int) int {
 func (q *request) yes(name string) bool { return q.values.Get(name) == "true" }
 
 func (q *request) period(name string) time.Duration {
-	d, _ := duration.Parse(q.values.Get(name)) // route.check has validated the value
+	d, _ := duration.Parse(q.values.Get(name)) // route.checkParameter has validated the value
 	return d
 }
 
@@ -139,6 +139,7 @@ func (r *route) check(name string, all []string) error {
 		}
 		return bad(remedy, fmt.Sprintf("there is no parameter %.80q here", name))
 	}
+
 	if len(all) > 1 {
 		return bad("give it once", "the parameter "+name+" is there more than once")
 	}
@@ -149,6 +150,7 @@ func (r *route) check(name string, all []string) error {
 	if value == "" {
 		return nil
 	}
+
 	switch r.parameters[i].kind {
 	case number:
 		if n, err := strconv.Atoi(value); err != nil || n < 1 {

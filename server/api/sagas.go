@@ -46,9 +46,9 @@ func markPassed(states []operator.SagaState) {
 	}
 }
 
-// over reports whether the nested machine name has finished, which is the case when the enclosing saga has passed the
-// state that ran it. In a saga written in code, that state has the same name as the nested machine. Otherwise it is the
-// state that started just before the nested machine, whose resource id is before.
+// nestedSagaFinished reports whether the nested machine has finished, which is the case when an enclosing saga has
+// passed the state that ran it. In a saga written in code, that state has the same name as the nested machine.
+// Otherwise it is the state that started just before the nested machine, whose resource id is previousResource.
 func over(around []operator.Saga, name, before string) bool {
 	passed := false
 	for _, saga := range around {

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Engines of Java, and sagas in code, tell no state machine: what is known is the path of the runs.
+// Java saga engines and sagas written in code send no outline of their state machine. Only the sequence of the states
+// that have run is then known.
 func TestASagaWithoutAnOutlineIsItsPath(t *testing.T) {
 	t.Parallel()
 	run := func(resource string, status protocol.BranchStatus, data string) storage.Branch {
@@ -31,7 +32,8 @@ func TestASagaWithoutAnOutlineIsItsPath(t *testing.T) {
 	}, sagasOf(&state))
 }
 
-// A saga inside another is over when the one around it has gone on, though no engine reports that its last state has succeeded.
+// A nested saga has finished once the enclosing saga has moved to a later state, although no engine reports that the
+// nested saga's last state has succeeded.
 func TestWhereASagaInsideAnotherStands(t *testing.T) {
 	t.Parallel()
 	standing := func(resources ...string) operator.SagaStanding {

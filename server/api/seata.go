@@ -135,6 +135,7 @@ func (s *Server) seata(w http.ResponseWriter, h *http.Request) {
 		s.seataAnswer(w, value, err)
 		return
 	}
+
 	kind, known := seataActions[asked]
 	refusal := seataRefusals[asked]
 	if !known && refusal == "" {
@@ -166,8 +167,8 @@ func (s *Server) seataAnswer(w http.ResponseWriter, value any, err error) {
 	s.write(w, status, seataSingle{seataResult: seataResult{"500", err.Error(), false}})
 }
 
-// seataAct performs the operator action for a request from Seata's console. ends is true for a delete request, which
-// fails if the transaction or branch still exists afterwards.
+// seataAct performs the operator action for a request from Seata's console. A delete request (isDelete) fails if the
+// transaction or branch still exists afterwards.
 func (s *Server) seataAct(h *http.Request, who accounts.Person, kind operator.Kind, ends bool) error {
 	query := h.URL.Query()
 	action := operator.Action{Kind: kind, Reason: "asked for through Seata's console API"}
@@ -204,16 +205,16 @@ func seataMatch(v url.Values) func(*storage.State) bool {
 	}
 }
 
-// seataList builds a page in Seata's format, from the items that the function items emits for each transaction. Seata
-// uses page numbers and a total instead of a cursor, so each request scans from the start. The pages and the total
-// cover only as many transactions as one scan may examine.
+// seataList builds a page in Seata's format, from the items that emitItems produces for each transaction. Seata uses
+// page numbers and a total instead of a cursor, so each request scans from the start. The pages and the total cover
+// only as many transactions as one scan may examine.
 func (s *Server) seataList(ctx context.Context, v url.Values, items func(*storage.State, func(any))) (any, error) {
 	number := atLeast(v.Get("pageNum"), 1, 1)
 	size := min(atLeast(v.Get("pageSize"), 1, 20), operator.MaxPage)
 	page := seataPage{seataResult: seataOK, PageNum: number, CurrPage: number, PageSize: size, Data: []any{}}
 	next, err := s.scan(ctx, 0, func(state *storage.State) bool {
 		items(state, func(item any) {
-			if page.Total/size == number-1 {
+			if page.Total/size == number-1 { // the item is on the requested page
 				page.Data = append(page.Data, item)
 			}
 			page.Total++
@@ -227,6 +228,7 @@ func (s *Server) seataList(ctx context.Context, v url.Values, items func(*storag
 	return page, err
 }
 
+// parseIntAtLeast parses text as an integer. It returns fallback if text is invalid or less than minimum.
 func atLeast(text string, least, otherwise int) int {
 	if n, err := strconv.Atoi(text); err == nil && n >= least {
 		return n

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// The answers have the fields that Seata's own console reads.
+// The responses have the fields that Seata's own console reads.
 func TestSeatasQueries(t *testing.T) {
 	w := newWorld(t)
 	var x string
@@ -51,7 +51,7 @@ func TestSeatasQueries(t *testing.T) {
 	require.Equal(t, false, ask("globalLock/check?xid=" + x + "&branchId=1")["data"])
 }
 
-// What changes transactions becomes an action of ours, or is refused; nothing is forced.
+// A request that modifies a transaction is either mapped to an operator action or refused. Nothing is deleted by force.
 func TestSeatasActions(t *testing.T) {
 	var did []string
 	w := newWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })

@@ -135,6 +135,7 @@ func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
 		return
 	}
 	q.who = who
+
 	if r.leader && s.follows() {
 		s.askLeader(w, h)
 		return
@@ -147,6 +148,7 @@ func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
 		s.fail(w, err)
 		return
 	}
+
 	if d, ok := answer.(Download); ok {
 		s.send(w, d)
 		return

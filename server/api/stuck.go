@@ -169,6 +169,7 @@ func (s *Server) describeDisconnected(state *storage.State) string {
 	return ""
 }
 
+// isOld reports whether a transaction is old enough to count as blocking or lingering.
 func isOld(state *storage.State) bool { return time.Since(moment(state.Global.BeganAt)) >= blocksAfter }
 
 // longRunning scans the store for the oldest open transaction and for lingering transactions. It returns a description
@@ -281,6 +282,7 @@ func mergePages(pages []operator.Page[operator.Transaction], limit int) operator
 	}
 	slices.SortStableFunc(all, func(a, b operator.Transaction) int { return cmp.Compare(idOf(a.XID), idOf(b.XID)) })
 	all = slices.CompactFunc(all, func(a, b operator.Transaction) bool { return a.XID == b.XID })
+
 	merged := operator.Page[operator.Transaction]{Items: all}
 	if end > 0 {
 		merged.Items = slices.DeleteFunc(all, func(t operator.Transaction) bool { return idOf(t.XID) > end })

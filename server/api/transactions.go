@@ -25,7 +25,7 @@ const (
 	// in-memory store, and examineFar to a store on another server.
 	examineNear = 20_000
 	examineFar  = 1_000
-	// A scan also stops after pageTime. It reads the clock once every clockEvery transactions.
+	// A scan also stops after maxScanTime. It reads the clock once every clockCheckInterval transactions.
 	pageTime   = 30 * time.Millisecond
 	clockEvery = 250
 )
@@ -85,7 +85,7 @@ func pageOf[T any](all []T, from, limit int) operator.Page[T] {
 	return page
 }
 
-// filter holds the criteria that select transactions. Empty fields match everything, and x is a prefix of the XID.
+// filter holds the criteria that select transactions. Empty fields match everything.
 type filter struct {
 	statuses                              []protocol.GlobalStatus
 	application, group, name, resource, x string
@@ -95,6 +95,7 @@ type filter struct {
 	problem problemFilter
 }
 
+// filter builds a filter from the request's query parameters.
 func (q *request) filter() (f filter, err error) {
 	f = filter{application: q.text("application"), group: q.text("group"), name: q.text("name"), resource: q.text("resource"), x: q.text("xid")}
 	f.key, f.search = q.text("key"), q.text("search")
@@ -131,6 +132,7 @@ func statusNames() (names []string) {
 	return names
 }
 
+// selects reports whether a transaction matches all criteria of f, except for f.problem, which the caller must check.
 func (f *filter) selects(s *storage.State) bool {
 	g := &s.Global
 	return (len(f.statuses) == 0 || slices.Contains(f.statuses, txn.Status(s))) &&
@@ -151,7 +153,7 @@ func hasKey(g *storage.Global, key string) bool {
 	return g.BusinessKey() == protocol.Truncate(key, protocol.MaxBusinessKey)
 }
 
-// sameResource reports whether asked refers to the resource id. The API shows resource ids with their credentials
+// sameResource reports whether requested refers to the resource id. The API shows resource ids with their credentials
 // hidden, so that form matches too.
 func sameResource(asked, id string) bool {
 	return asked == id || asked == protocol.HideCredentials(id)
@@ -223,8 +225,8 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 	}
 }
 
-// scan calls f for each transaction with an id greater than after. It stops when f returns false, or when it reaches
-// scanLimit or pageTime. It returns the cursor for the next page, or "" if it reached the end.
+// scan calls visit for each transaction with an id greater than after. It stops when visit returns false, or when it
+// reaches scanLimit or maxScanTime. It returns the cursor for the next page, or "" if it reached the end.
 func (s *Server) scan(ctx context.Context, after int64, f func(*storage.State) bool) (next string, err error) {
 	began := time.Now()
 	left := s.scanLimit()
@@ -338,8 +340,10 @@ func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d := operator.Details{
-		Transaction: s.summary(&state), Revision: txn.Version(&state), Parts: []operator.Branch{}, Sagas: sagasOf(&state), Waiting: s.waitsOf(ctx, q, q.xid),
+		Transaction: s.summary(&state), Revision: txn.Version(&state), Parts: []operator.Branch{},
+		Sagas: sagasOf(&state), Waiting: s.waitsOf(ctx, q, q.xid),
 	}
 	if d.Phase == operator.Open {
 		trouble := s.cfg.Coordinator.Trouble()
@@ -349,6 +353,7 @@ func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 			d.Reason = describeProgress(&state) + s.describeDisconnected(&state)
 		}
 	}
+
 	d.Audit, err = s.records(ctx, q.xid)
 	if err != nil {
 		return nil, err

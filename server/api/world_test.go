@@ -29,7 +29,7 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 const node = "127.0.0.1:8091"
 
-// world is a Server over a store in memory, and a client that asks it.
+// world is the test fixture: a Server with an in-memory store, and a client for that server.
 type world struct {
 	*operator.Client
 	t      testing.TB
@@ -51,7 +51,7 @@ func newWorld(t testing.TB, change ...func(*Config)) *world {
 		f(&cfg)
 	}
 	w.api = New(cfg)
-	w.api.colleagues.timeout = time.Minute // which only a hang takes
+	w.api.colleagues.timeout = time.Minute // long enough that only a hang reaches it
 	w.server = httptest.NewServer(w.api)
 	w.Client = &operator.Client{Server: w.server.URL, HTTP: w.server.Client()}
 	t.Cleanup(func() {
@@ -61,7 +61,7 @@ func newWorld(t testing.TB, change ...func(*Config)) *world {
 	return w
 }
 
-// decider is a coordinator that knows of some trouble, and takes every action.
+// fakeCoordinator is a coordinator with fixed diagnostics. It records each action in actions, unless refuseWith is set.
 type decider struct {
 	trouble coordinator.Trouble
 	refuse  error
@@ -79,7 +79,7 @@ func (d decider) Operate(_ context.Context, x string, a operator.Action, from st
 	return d.refuse
 }
 
-// begin puts a transaction into the store; branches lock rows of "db" each.
+// begin stores a new transaction and returns its XID. It adds one branch of the resource "db" for each lock key.
 func (w *world) begin(change func(*storage.Global), lockKeys ...string) (x string) {
 	w.ids++
 	g := storage.Global{
@@ -107,7 +107,8 @@ func (w *world) connect(application, resources string) {
 	require.NoError(w.t, err)
 }
 
-// do sends a request as it is, and returns the status and the body.
+// do sends a raw request to the API, and returns the response's status and body. The pseudo-header From sets the
+// client's address.
 func (w *world) do(method, path, body string, header ...string) (status int, answer string) {
 	r := httptest.NewRequestWithContext(w.t.Context(), method, "http://127.0.0.1:8091"+path, strings.NewReader(body))
 	r.RemoteAddr = "127.0.0.1:50000"
@@ -129,7 +130,7 @@ func (w *world) do(method, path, body string, header ...string) (status int, ans
 	return recorder.Code, string(text)
 }
 
-// decode reads an answer that has no fields but those of into.
+// decode parses a JSON response, and fails the test if the response has a field that into lacks.
 func decode(t *testing.T, answer string, into any) {
 	d := json.NewDecoder(strings.NewReader(answer))
 	d.DisallowUnknownFields()

@@ -51,14 +51,14 @@ func List(ctx context.Context, store Store, xid string) ([]operator.Record, erro
 	return records, nil
 }
 
-// key returns the key of a record's note. It starts with a zero-padded timestamp, so that keys sort by time. about is
-// the transaction, account or node that the record concerns.
+// noteKey returns the key of a record's note. It starts with a zero-padded timestamp, so that keys sort by time.
+// subject is the transaction, account or node that the record concerns.
 func key(at time.Time, about, tell string) string {
 	return fmt.Sprintf("%013d %s@%s", at.UnixMilli(), about, tell)
 }
 
-// Note encodes a record as a note for the store. tell becomes part of the key. It must distinguish the record from
-// other records with the same timestamp and the same transaction, account or node.
+// Note encodes a record as a note for the store. discriminator becomes part of the key. It must distinguish the record
+// from other records with the same timestamp and the same transaction, account or node.
 func Note(r operator.Record, tell string) storage.Note {
 	value, err := json.Marshal(r)
 	if err != nil { // cannot happen: r holds only strings, numbers and a valid time
@@ -67,9 +67,9 @@ func Note(r operator.Record, tell string) storage.Note {
 	return storage.Note{Kind: storage.NoteAudit, Key: key(r.At, r.XID+r.Account+r.Node, tell), Value: storage.ASCII(string(value))}
 }
 
-// Insist calls write until it succeeds, pausing for every between attempts. It retries only if the store is unavailable
-// or the outcome is unknown, because the cluster may be about to elect a new leader. It returns any other error
-// immediately, and the last error when ctx is done. write must be idempotent.
+// Insist calls write until it succeeds, and waits for interval between attempts. It retries only if the store is
+// unavailable or the outcome is unknown, because the cluster may be about to elect a new leader. It returns any other
+// error immediately, and the last error when ctx is done. write must be idempotent.
 func Insist(ctx context.Context, every time.Duration, write func(context.Context) error) error {
 	for {
 		err := write(ctx)
@@ -92,7 +92,7 @@ type Writer interface {
 const maxOutdated = 10
 
 // Write adds a record to the audit log, and deletes a few outdated records. It is idempotent: writing the same r and
-// tell again adds no duplicate. See Note for the meaning of tell.
+// discriminator again adds no duplicate. See Note for the meaning of discriminator.
 func Write(ctx context.Context, store Writer, r operator.Record, tell string) error {
 	if err := store.SwapNote(ctx, "", Note(r, tell)); err != nil {
 		return err

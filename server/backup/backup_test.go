@@ -27,10 +27,10 @@ var (
 	now = at.Add(time.Minute)
 )
 
-// latest is the latest id in filled.
+// latestID is the highest id that the store from filledStore has used.
 var latest = storage.SequenceAt(at) + 5000
 
-// filled is a store with transactions in each state, each with a locked row.
+// filledStore returns a store with transactions in several states. Each open transaction has a locked row.
 func filled(t *testing.T) *memory.Store {
 	t.Helper()
 	s := memory.New()
@@ -49,7 +49,7 @@ func filled(t *testing.T) *memory.Store {
 	return s
 }
 
-// written is a backup of filled.
+// writeBackup writes a backup of filledStore, and returns the file's path and content.
 func written(t *testing.T) (path string, content []byte) {
 	t.Helper()
 	var b bytes.Buffer
@@ -101,7 +101,7 @@ func TestRestoreNeedsTheTime(t *testing.T) {
 	}
 }
 
-// Wherever a file was cut off or changed, it is no backup.
+// A backup is refused if it was truncated or changed at any position.
 func TestDamagedBackupsAreRefused(t *testing.T) {
 	path, whole := written(t)
 	refuse := func(content []byte, what string, i int) {

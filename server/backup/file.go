@@ -117,6 +117,8 @@ func check(file *os.File, progress func(done, total int64)) (head Head, content 
 	if !info.Mode().IsRegular() {
 		return bad("is no file")
 	}
+
+	// Read the first two lines: the magic and the head.
 	end := info.Size() - int64(endBytes)
 	whole := io.NewSectionReader(file, 0, max(end, 0))
 	begins := bufio.NewReaderSize(whole, longestID)
@@ -131,8 +133,11 @@ func check(file *os.File, progress func(done, total int64)) (head Head, content 
 	case lineErr != nil:
 		return bad("is incomplete: it ends after %d bytes", info.Size())
 	}
+	// Report a malformed head only after the checksum has been verified, because damage is the more likely cause.
 	headErr := json.Unmarshal(line, &head)
 	at := int64(len(first) + len(line))
+
+	// Compute the checksum, and compare it with the trailer.
 	sum := sha256.New()
 	_, _ = whole.Seek(0, io.SeekStart) // seeking to the start cannot fail
 	if _, err := io.Copy(sum, &counted{whole, info.Size(), progress}); err != nil {

@@ -56,8 +56,8 @@ type afterwards struct {
 	lastID int64
 }
 
-// restored returns the restored view of a backup that was taken at the time at. It fails if the clock is evidently
-// wrong, because the new ids depend on it.
+// newRestoredView returns the restored view of a backup. It fails if the clock is evidently wrong, because the new ids
+// depend on it.
 func restored(ctx context.Context, store *memory.Store, at, now time.Time) (*afterwards, error) {
 	if now.Before(at) {
 		return nil, fmt.Errorf("the backup is of %s, and the clock of this machine says %s: correct it, as new ids begin at the time",
@@ -68,7 +68,7 @@ func restored(ctx context.Context, store *memory.Store, at, now time.Time) (*aft
 		return nil, err
 	}
 	next := storage.SequenceSince(last, at, now)
-	if next>>storage.SequenceBits != 0 {
+	if next>>storage.SequenceBits != 0 { // the sequence number has overflowed
 		return nil, fmt.Errorf("no ids are left at %s: correct the clock of this machine", now.UTC().Format(time.RFC3339))
 	}
 	return &afterwards{store, at, next}, nil

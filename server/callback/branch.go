@@ -43,6 +43,7 @@ type withHeaders struct {
 	Context *stored `json:"actionContext"`
 }
 
+// encode returns the branch's application data as JSON.
 func (s *stored) encode() (string, error) {
 	var data any = s
 	if len(s.Headers) > 0 {

@@ -41,7 +41,7 @@ type Client struct {
 }
 
 // New returns a Client that calls only URLs that the allow-list permits, and signs each call with all of the secrets.
-// secure is the TLS configuration for https URLs, and may be nil.
+// tlsConfig is the TLS configuration for https URLs, and may be nil.
 func New(allow allowlist.List, secrets []string, secure *tls.Config) *Client {
 	return &Client{allow: allow, secrets: secrets, transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
@@ -114,6 +114,7 @@ func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation
 		return protocol.BranchUnknown, fmt.Errorf("no answer from %s%s: %s", r.URL.Host, r.URL.Path, mask(err.Error(), data.Headers))
 	}
 	defer response.Body.Close()
+
 	// Ignore read errors, because only the status code decides the outcome.
 	body, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
 	status := op.retry

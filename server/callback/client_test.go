@@ -34,7 +34,7 @@ func TestCallsAreBounded(t *testing.T) {
 	defer c.Close()
 	cancel := func(path string, timeout time.Duration) protocol.BranchStatus {
 		status := make(chan protocol.BranchStatus)
-		// This is a stored format, and must stay readable.
+		// The application data is written out, because it is a stored format that later releases must still read.
 		stored := protocol.BranchOrder{ResourceID: server.URL + "#a", ApplicationData: `{"cancel":"` + server.URL + path + `","body":{}}`}
 		c.Send(&protocol.BranchRollback{BranchOrder: stored}, timeout, func(m protocol.Message, _ error) {
 			status <- m.(*protocol.BranchRollbackResult).Status

@@ -56,6 +56,8 @@ func checkHeaders(given map[string]string) (map[string]string, error) {
 // its scheme ("abc123" from "Bearer abc123").
 func mask(text string, headers map[string]string) string {
 	const shortWord = 3 // Words up to this length are masked only as whole words, because they occur inside many other words.
+
+	// Mask before the final truncation, so that a value that crosses the limit is still recognized.
 	text = text[:min(len(text), maxReason+maxHeaderBytes)]
 	var patterns []string
 	for _, value := range headers {

@@ -50,7 +50,7 @@ func TestValuesInAnswersAreMasked(t *testing.T) {
 func TestABranchThatCouldNotBeReadBackIsRefused(t *testing.T) {
 	allow, err := allowlist.Parse("http://stock/")
 	require.NoError(t, err)
-	const depth = 9999 // the most that a request can have
+	const depth = 9999 // the deepest nesting that a request can have
 	body := strings.Repeat("[", depth) + strings.Repeat("]", depth)
 	var b operator.NewBranch
 	require.NoError(t, json.Unmarshal([]byte(`{"action":"a","compensate":"http://stock/","headers":{"a":"b"},"body":`+body+`}`), &b))
@@ -58,7 +58,7 @@ func TestABranchThatCouldNotBeReadBackIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "nested")
 }
 
-// This is a stored format, and must stay readable.
+// The expected texts are a stored format, which later releases must still read.
 func TestOlderNodesFindNoURLInABranchWithHeaders(t *testing.T) {
 	allow, err := allowlist.Parse("http://stock/")
 	require.NoError(t, err)

@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// A restart changes what PostgreSQL says of itself, and an idle service does not notice.
+// A restart changes the identity that a PostgreSQL server reports. An idle service does not notice the change, so the
+// coordinator must ask the service, even through another node.
 func TestAnIdleServiceAtAnotherNodeIsAskedForItsDatabase(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()

@@ -56,7 +56,7 @@ type announced struct {
 func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 	watch := a.mesh.cfg.Peers.Watch()
 	defer watch.Close()
-	window := make(chan struct{}, announcing)
+	window := make(chan struct{}, announcing) // a semaphore with one slot for each unacknowledged announcement
 	for {
 		select {
 		case <-ctx.Done():
@@ -123,6 +123,7 @@ func withLocations(head map[string]string, rm peers.LocalRM, m protocol.Message)
 		databases = append(databases, rm.Locations[resource].Database)
 		servers = append(servers, rm.Locations[resource].Server.Text(time.Now()))
 	}
+	// A list that is too long for a frame is left out.
 	list := func(texts []string) string {
 		if all := strings.Join(texts, ","); len(all) <= maxLocations {
 			return all
@@ -149,6 +150,8 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	if rm.Gone {
 		return news
 	}
+
+	// A resource whose location has changed does not count as unchanged, so it is announced again.
 	var known, current []string
 	if before != nil {
 		known = before.resources
@@ -163,7 +166,7 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	for part := range slices.Chunk(added, announceMax) {
 		news = append(news, &protocol.RegisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
 	}
-	if before == nil && len(added) == 0 {
+	if before == nil && len(added) == 0 { // a new resource manager is announced even if it has no resources
 		news = append(news, &protocol.RegisterRM{Identity: rm.Who})
 	}
 	return news
@@ -201,6 +204,7 @@ func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 			conn.Close(err) // so that the remote node retries instead of waiting
 		}
 	}
+
 	a.mu.Lock()
 	to := a.announced[channel.Number]
 	a.mu.Unlock()
@@ -228,8 +232,8 @@ func undeliveredHead(err error) map[string]string {
 	return ext.Undelivered{Reason: why}.Head()
 }
 
-// noOutcome returns the placeholder response body that is sent with ext.Undelivered. It returns nil if order is not a
-// phase-two request.
+// undeliveredResponse returns the placeholder response body that is sent with ext.Undelivered. It returns nil if
+// request is not a phase-two request.
 func noOutcome(order protocol.Message) protocol.Message {
 	none := func(o *protocol.BranchOrder) protocol.BranchOutcome {
 		return protocol.BranchOutcome{

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// deaf is a client that hears nothing.
+// silentClient is a client that never responds to a request.
 type deaf struct{}
 
 func (deaf) Go(_ protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
@@ -26,7 +26,8 @@ func (deaf) Go(_ protocol.Message, _ time.Duration, done func(protocol.Message, 
 }
 func (deaf) Send(protocol.Message) error { return errors.New("deaf") }
 
-// served lists who serves what in a registry, by the clients' ids.
+// resourcesByClient returns the resources that each client serves, by client id. It covers the local clients in r, and
+// channels.
 func served(r *peers.Registry, channels map[uint64]*peers.Channel) map[string][]string {
 	w := r.Watch()
 	defer w.Close()
@@ -40,8 +41,8 @@ func served(r *peers.Registry, channels map[uint64]*peers.Channel) map[string][]
 	return all
 }
 
-// However a node's clients come, change and go, and whenever it gets to tell, the
-// other one knows the same in the end.
+// A node's clients connect, change their resources and disconnect in any order, and the node announces the changes at
+// arbitrary times. In the end, the other node must have the same list of clients and resources.
 func TestAnnouncementsAddUp(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		here := peers.New(slog.New(slog.DiscardHandler))
@@ -90,7 +91,7 @@ func TestAnnouncementsAddUp(t *testing.T) {
 	})
 }
 
-// hear does what the far end does with an announcement.
+// applyAnnouncement applies an announcement to the registry there, as the accepting side of a link does.
 func hear(t *rapid.T, there *peers.Registry, known map[uint64]*peers.Channel, rm peers.LocalRM, m protocol.Message) {
 	number := rm.Channel.Number()
 	switch m := m.(type) {

@@ -21,7 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// prompt answers every request at once.
+// instantCoordinator responds to every request immediately.
 type prompt struct{}
 
 func (prompt) Handle(_ coordinator.Caller, _ protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
@@ -32,8 +32,8 @@ func (prompt) Handle(_ coordinator.Caller, _ protocol.Message, _ map[string]stri
 func (prompt) ResourceUp(string)    {}
 func (prompt) ApplicationUp(string) {}
 
-// BenchmarkForward is what a forwarded request costs both nodes, with 64 under way,
-// beside a bare call of the same message.
+// BenchmarkForward measures the cost of a forwarded request for both nodes, with 64 requests in flight. For comparison,
+// it also measures a plain RPC call with the same message.
 func BenchmarkForward(b *testing.B) {
 	logger := slog.New(slog.DiscardHandler)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -78,7 +78,7 @@ func BenchmarkForward(b *testing.B) {
 	running.Wait()
 }
 
-// serve is as much of a gateway as the benchmark needs.
+// serve is a minimal gateway for the benchmark.
 func serve(l net.Listener, m *cluster.Mesh) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -107,7 +107,7 @@ func serve(l net.Listener, m *cluster.Mesh) {
 	}
 }
 
-// pipelined keeps 64 requests under way.
+// pipelined runs the benchmark loop with 64 requests in flight.
 func pipelined(b *testing.B, request func(done func(error))) {
 	window := make(chan struct{}, 64)
 	before := cpuTime(b)
@@ -126,8 +126,8 @@ func pipelined(b *testing.B, request func(done func(error))) {
 	b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
 }
 
-// cpuTime is what this process has used: on a busy machine it tells more than the
-// time that passed.
+// cpuTime returns the CPU time that this process has used. On a busy machine, it is a better measure than the elapsed
+// time.
 func cpuTime(b *testing.B) time.Duration {
 	var used syscall.Rusage
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &used))

@@ -26,17 +26,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// farNode is the far end of a link as the test plays it.
+// fakeNode is the accepting side of a link, controlled by the test.
 type farNode struct {
 	address string
 	conn    *rpc.Conn
 	told    chan rpc.Request
 }
 
-// playNode lists a node and takes the link of the only other one.
+// startFakeNode adds a fake node to the node list, and accepts the link from the world's only real node.
 func (w *world) playNode() *farNode {
 	w.t.Helper()
-	l, err := net.Listen("tcp", testenv.FreeAddress(w.t)) // where the others go on to look for it
+	l, err := net.Listen("tcp", testenv.FreeAddress(w.t)) // the real node keeps dialing this address after the listener is closed
 	require.NoError(w.t, err)
 	f := &farNode{address: l.Addr().String(), told: make(chan rpc.Request, 100)}
 	w.list(f.address)
@@ -67,7 +67,7 @@ func (w *world) playNode() *farNode {
 	return f
 }
 
-// order gives an order and returns what came back.
+// sendPhaseTwo sends a phase-two request for the given channel over the link, and returns the response.
 func (f *farNode) order(channel string, m protocol.Message) rpc.Response {
 	answers := make(chan rpc.Response, 1)
 	f.conn.Ask(m, map[string]string{protocol.HeadChannel: channel}, patience, func(r rpc.Response, err error) {
@@ -79,8 +79,8 @@ func (f *farNode) order(channel string, m protocol.Message) rpc.Response {
 	return <-answers
 }
 
-// An order that gets no answer is answered with the reason, and at once where the
-// client is gone.
+// If a client does not respond to a relayed phase-two request, its node reports the reason. If the client has already
+// left, the node reports that immediately.
 func TestOrdersThatGetNoAnswer(t *testing.T) {
 	w := newWorld(t)
 	a := w.start()
@@ -116,7 +116,7 @@ func TestOrdersThatGetNoAnswer(t *testing.T) {
 	require.Contains(t, far.order(channel, &protocol.GlobalBegin{}).Head["error"], "closed", "no order")
 }
 
-// An order for a client that has left another node goes to the next best at once.
+// If a client has left another node, its phase-two request immediately goes to the next best client.
 func TestNextBestAtOnce(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -126,7 +126,7 @@ func TestNextBestAtOnce(t *testing.T) {
 	b.knows(1)
 	x := tm.begin()
 	branch := rm.register(x, stock, "t:1")
-	// The link is held up: b does not hear that the client has gone.
+	// Delay the announcement on the link, so that b does not learn that the client has left.
 	var withdrawn atomic.Bool
 	held := make(chan struct{})
 	b.relay.Set(relay.Trap{Message: protocol.TypeUnregisterRM, Nth: 1, Fate: relay.Held, Act: func() {
@@ -142,8 +142,8 @@ func TestNextBestAtOnce(t *testing.T) {
 	tm.is(x, protocol.StatusCommitted)
 }
 
-// A node that reads nothing makes nobody wait: what would have to be kept for it
-// beyond a bound fails, unsent, and so does the rest when the link ends.
+// A node that reads nothing from its link must not block any sender. Once the send buffer is full, further requests
+// fail as unsent. The remaining requests fail when the link ends.
 func TestNodeThatReadsNothing(t *testing.T) {
 	w := newWorld(t)
 	a := w.start()
@@ -176,7 +176,7 @@ func TestNodeThatReadsNothing(t *testing.T) {
 		require.Less(t, asked, 1000)
 		a.Forward(l.Addr().String(), coordinator.Caller{ClientID: "c"}, request, nil, count)
 	}
-	_, err = io.CopyN(io.Discard, nc, 1<<10) // more than heartbeats: a request has left
+	_, err = io.CopyN(io.Discard, nc, 1<<10) // more data than heartbeats alone, so a request has been sent
 	require.NoError(t, err)
 	require.NoError(t, nc.Close())
 	eventually(t, func() bool {
@@ -212,7 +212,8 @@ func acceptLink(t *testing.T, nc net.Conn, address string) {
 	require.NoError(t, err)
 }
 
-// A node that opens a new link has lost the old one, whoever notices first.
+// When a node opens a new link, its old link is closed, even if the accepting node has not yet noticed that the old
+// link is broken.
 func TestNewLinkEndsTheOldOne(t *testing.T) {
 	w := newWorld(t)
 	b := w.start()
@@ -251,8 +252,8 @@ func TestNewLinkEndsTheOldOne(t *testing.T) {
 
 func encodeV2(m protocol.Message) ([]byte, error) { return native.AppendV2(nil, m) }
 
-// A link that ends as soon as it is there, as between two nodes with one address, is
-// opened less and less often.
+// If a link ends right after it is opened, the backoff must keep growing. This happens when two nodes have the same
+// address.
 func TestLinkThatDoesNotLast(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

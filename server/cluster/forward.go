@@ -32,6 +32,7 @@ func (m *Mesh) Forward(node string, from coordinator.Caller, request protocol.Me
 		done(nil, nil, fmt.Errorf("%w: %s", ErrNotLinked, node))
 		return
 	}
+
 	m.stats.forwarded.Add(1)
 	all := make(ext.Head, len(head)+4) // allocated here so that it stays on the stack
 	maps.Copy(all, head)

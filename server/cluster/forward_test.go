@@ -16,14 +16,14 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// answer is what Forward brought.
+// forwardResult holds the values that Forward has passed to its callback.
 type answer struct {
 	message protocol.Message
 	head    map[string]string
 	err     error
 }
 
-// forward sends a request from one node to another and waits.
+// forward sends a request from one node to another, and waits for the result.
 func forward(from *node, to string, caller coordinator.Caller, m protocol.Message, head map[string]string) answer {
 	answers := make(chan answer, 2)
 	from.Forward(to, caller, m, head, func(m protocol.Message, head map[string]string, err error) {
@@ -32,7 +32,7 @@ func forward(from *node, to string, caller coordinator.Caller, m protocol.Messag
 	return <-answers
 }
 
-// The other node takes a forwarded request for one of the client it is from.
+// The receiving node treats a forwarded request as a request of the original client.
 func TestForwardedRequestIsTheClients(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -86,7 +86,7 @@ func TestOtherNodesLearnAClientsCapabilities(t *testing.T) {
 		b.knows(i + 1)
 		reports := make(chan ext.Report, 1)
 		go func() { reports <- b.peers.Inquire(ext.Inquiry{Resource: name}, "") }()
-		if can == ext.Client || can == ext.Extended { // the latter is an older SDK
+		if can == ext.Client || can == ext.Extended { // an older SDK announces only ext.Extended
 			r := <-c.orders
 			require.NoError(t, c.conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil))
 			require.True(t, (<-reports).Busy)
@@ -97,7 +97,7 @@ func TestOtherNodesLearnAClientsCapabilities(t *testing.T) {
 	}
 }
 
-// Whoever forwards learns whether the request may have been carried out.
+// The error from Forward shows whether the other node may have executed the request.
 func TestForwardTellsWhetherItWasSent(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -152,7 +152,7 @@ func TestForwardedRequestsArePipelined(t *testing.T) {
 	require.Equal(t, protocol.StatusCommitted, (<-committed).message.(*protocol.GlobalCommitResult).Status)
 }
 
-// A node that is reached by mistake says so, once.
+// If an address in the node list leads to the wrong server, the dialing node logs the reason once.
 func TestNodesReachedByMistake(t *testing.T) {
 	reaches := func(t *testing.T, listen func(w *world, a *node) string, want string) {
 		t.Helper()

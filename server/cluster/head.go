@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// maxCallers limits the number of clients in a link's callers cache.
+// maxCallers limits the number of clients in a link's callerCache.
 const maxCallers = 4096
 
 // callers caches the clients whose requests arrive over one link. All requests of a client then share the same strings,

@@ -59,6 +59,7 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		// must no longer be routed through it.
 		conn.LimitReadIdle(linkIdle)
 	}
+
 	m.mu.Lock()
 	old := m.guests[from]
 	m.guests[from] = g
@@ -73,6 +74,7 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	if l != nil {
 		l.wakeUp()
 	}
+
 	m.cfg.Logger.Debug("another coordinator opened a link", "node", from, "from", conn.RemoteAddr())
 	head := ext.Link{Node: hello.Meant, Capabilities: ext.Node | ext.CanHTTP.If(m.cfg.ServesHTTP)}.Head()
 	g.reply(r, &protocol.RegisterTMResult{
@@ -81,13 +83,13 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	return g
 }
 
-// refuses returns the reason to refuse a link, or nil. from is the dialer's address. meant and member are the address
-// and the cluster node name that the dialer expects to reach.
+// checkLink returns the reason to refuse a link, or nil. from is the dialer's address. wantAddress and wantName are the
+// address and the cluster node name that the dialer expects to reach.
 func (m *Mesh) refuses(from, meant, member string) error {
 	switch {
 	case from == m.cfg.Address:
 		return fmt.Errorf("the coordinator at %s has reached itself, or another one has its address; give each an address of its own (advertise)", from)
-	case member != "" && m.cfg.Name != "":
+	case member != "" && m.cfg.Name != "": // in a Raft cluster, the name identifies the node
 		if member != m.cfg.Name {
 			return fmt.Errorf("this is the node %s of the cluster, and not %.64s", m.cfg.Name, member)
 		}
@@ -174,6 +176,7 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 		c.ObserveRemote(m.ResourceIDs, ext.ParseHello(r.Head))
 	}
 	g.reply(r, &protocol.RegisterRMResult{Result: result, Identified: err == nil, Version: protocol.SeataVersion}, nil)
+
 	for _, resource := range added {
 		g.mesh.cfg.Requests.ResourceUp(resource)
 	}
@@ -214,7 +217,7 @@ func (g *Guest) unregister(r rpc.Request, m *protocol.UnregisterRM) {
 	}
 	g.mu.Unlock()
 	switch {
-	case c == nil:
+	case c == nil: // the resource manager is unknown, so there is nothing to remove
 	case m.ResourceIDs == "":
 		c.Close()
 	default:

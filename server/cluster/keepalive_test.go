@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// silentPeer registers, and sends no heartbeats.
+// silentPeer opens a connection that registers with the message m, and then sends no heartbeats.
 func (n *node) silentPeer(m protocol.Message, head ext.Head) *rpc.Conn {
 	nc, err := net.Dial("tcp", n.listening)
 	require.NoError(n.t, err)

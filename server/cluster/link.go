@@ -20,8 +20,9 @@ const (
 	dialTimeout = 5 * time.Second
 	// retryMin is the initial backoff between connection attempts. It doubles with each attempt, up to Config.RetryMax.
 	retryMin = 50 * time.Millisecond
-	// heartbeat is the idle time after which the dialer sends a heartbeat. The remote node may close a connection that
-	// is silent for a few seconds. linkIdle is how long either side waits for incoming data before it closes the link.
+	// heartbeatInterval is the idle time after which the dialer sends a heartbeat. The remote node may close a
+	// connection that is silent for a few seconds. linkIdleTimeout is how long either side waits for incoming data
+	// before it closes the link.
 	heartbeat = time.Second
 	linkIdle  = 5 * time.Second
 )
@@ -53,6 +54,8 @@ func (l *link) run(ctx context.Context) {
 			told = false
 			logger.Info("linked to another coordinator")
 		})
+		// Reset the backoff only after a connection that lasted, so that a link that keeps breaking is retried less and
+		// less often.
 		if !up.IsZero() && time.Since(up) > l.mesh.cfg.RetryMax {
 			attempt = 0
 		}
@@ -66,8 +69,9 @@ func (l *link) run(ctx context.Context) {
 			logger.Warn("cannot link to another coordinator, whose clients get no orders from this one meanwhile; trying again", "reason", err)
 			told = true
 		}
+
 		pause := backoff.Delay(attempt, retryMin, l.mesh.cfg.RetryMax)
-		timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
+		timer := time.NewTimer(pause/2 + rand.N(pause/2+1)) // jitter: between half of the pause and all of it
 		select {
 		case <-ctx.Done():
 		case <-l.retry:
@@ -85,8 +89,8 @@ func (l *link) wakeUp() {
 	}
 }
 
-// serve runs one connection. It dials, performs the handshake, calls up, and then sends announcements until the
-// connection ends. It returns the reason why the connection ended.
+// serve runs one connection. It dials, performs the handshake, calls onConnected, and then sends announcements until
+// the connection ends. It returns the reason why the connection ended.
 func (l *link) serve(ctx context.Context, up func()) error {
 	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -102,6 +106,7 @@ func (l *link) serve(ctx context.Context, up func()) error {
 	if err := l.handshake(dialing, conn); err != nil {
 		return err
 	}
+
 	l.conn.Store(conn)
 	defer l.conn.Store(nil)
 	up()
@@ -122,6 +127,7 @@ func (l *link) handshake(ctx context.Context, conn *rpc.Conn) error {
 	if err != nil {
 		return err
 	}
+
 	other, _ := ext.ParseLink(r.Head)
 	result, ok := r.Message.(*protocol.RegisterTMResult)
 	switch {

@@ -65,6 +65,7 @@ type Mesh struct {
 	guests map[string]*Guest
 }
 
+// counters holds the message counts of a Mesh. Stats describes each of them.
 type counters struct {
 	relayed, carried, forwarded, taken atomic.Uint64
 }
@@ -129,6 +130,7 @@ func (m *Mesh) follow(ctx context.Context, running *sync.WaitGroup) {
 			listed[node.Address] = node
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.followed = true

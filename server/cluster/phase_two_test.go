@@ -12,8 +12,8 @@ import (
 
 const stock = "jdbc:mysql://db:3306/stock"
 
-// A resource manager that only one node knows gets the orders of the other, of either
-// kind.
+// A resource manager that is connected to only one node receives the other node's phase-two requests, both commits and
+// rollbacks.
 func TestOrderReachesTheClientOfAnotherNode(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -38,8 +38,8 @@ func TestOrderReachesTheClientOfAnotherNode(t *testing.T) {
 	require.Zero(t, a.Stats().Relayed+b.Stats().Carried)
 }
 
-// A client of seata-go names no resources when it has reconnected. It gets the orders of
-// its application all the same.
+// A seata-go client does not name its resources after it has reconnected. It must still receive the phase-two requests
+// of its application.
 func TestOrderReachesAClientThatNamesNoResources(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -52,7 +52,7 @@ func TestOrderReachesAClientThatNamesNoResources(t *testing.T) {
 	eventually(t, func() bool { return b.peers.Stats().RMs == 0 }, "the client is gone")
 
 	again := a.client("shop", "")
-	// One-way, as only seata-go registers.
+	// Register with a one-way message, which only seata-go does.
 	require.NoError(t, again.conn.Send(&protocol.RegisterTM{Identity: protocol.Identity{Version: "1.1.0", ApplicationID: "shop"}}))
 	eventually(t, func() bool { return b.peers.Serves(stock, "shop:127.0.0.1:1", txn.SameApplication) })
 	tm.rollback(x)
@@ -60,9 +60,9 @@ func TestOrderReachesAClientThatNamesNoResources(t *testing.T) {
 	tm.is(x, protocol.StatusRollbacked)
 }
 
-// A client that is connected to both nodes gets the orders of each on its own
-// connection, those for branches it registered there and those for others alike,
-// unless the node where it registered the branch is another's and still has it.
+// A client that is connected to both nodes receives each node's phase-two requests over its direct connection to that
+// node, for its own branches and for other clients' branches. The exception is a branch that was registered through a
+// connection to the other node, while that connection is still open.
 func TestDirectConnectionComesFirst(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -95,7 +95,7 @@ func TestDirectConnectionComesFirst(t *testing.T) {
 	atB.is(x, protocol.StatusCommitted)
 }
 
-// What waits for a resource manager is given to it when it appears, wherever.
+// A phase-two request that waits for a resource manager is sent as soon as a resource manager connects to any node.
 func TestOrderWaitsForAResourceManagerAnywhere(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -124,8 +124,8 @@ func TestOrderWaitsForAResourceManagerAnywhere(t *testing.T) {
 	tm.is(x, protocol.StatusCommitted)
 }
 
-// The link is cut, with an order or its answer on it: when it is back, the order is
-// given again.
+// The link is cut while it carries a phase-two request or its response. When the link is back, the request is sent
+// again.
 func TestOrderSurvivesTheLink(t *testing.T) {
 	for _, test := range []struct {
 		name  string
@@ -156,8 +156,7 @@ func TestOrderSurvivesTheLink(t *testing.T) {
 	}
 }
 
-// A node that is started again is linked with at once, and knows the resource managers
-// of the others, as they know its own.
+// After a node restarts, its links are restored immediately, and the nodes learn each other's resource managers again.
 func TestNodeStartsAgain(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
@@ -182,7 +181,7 @@ func TestNodeStartsAgain(t *testing.T) {
 	require.Equal(t, 2, b.said("linked to another coordinator"))
 }
 
-// A node that is no longer listed is not linked to.
+// The links to a node are closed when it is removed from the node list.
 func TestLinksFollowTheList(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()

@@ -29,10 +29,10 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// patience bounds every wait; it is met only when something is wrong.
+// waitTimeout limits every wait in these tests. It is reached only if something is wrong.
 const patience = time.Minute
 
-// world is some nodes on one store, in this process.
+// world is the test fixture: several nodes that share one store, all in this process.
 type world struct {
 	t     *testing.T
 	store *memory.Store
@@ -66,7 +66,7 @@ func (w *world) unlist(address string) {
 	w.listed = slices.DeleteFunc(w.listed, func(n storage.Node) bool { return n.Address == address })
 }
 
-// node is one coordinator. Others reach it by way of its relay, which is its address.
+// node is one coordinator. The other nodes reach it through its relay, so the relay's address is the node's address.
 type node struct {
 	*cluster.Mesh
 	t           *testing.T
@@ -79,13 +79,13 @@ type node struct {
 	stop        func()
 }
 
-// start starts a node and lists it.
+// start starts a node and adds it to the node list.
 func (w *world) start() *node { return w.startAt(relay.New(w.t)) }
 
-// startAt starts a node, maybe again, behind the relay.
+// startAt starts or restarts a node behind the relay r.
 func (w *world) startAt(r *relay.Relay) *node {
 	w.t.Helper()
-	l, err := net.Listen("tcp", testenv.FreeAddress(w.t)) // which nobody else gets when the node is killed
+	l, err := net.Listen("tcp", testenv.FreeAddress(w.t)) // no other listener gets this address after the node is killed
 	require.NoError(w.t, err)
 	n := &node{t: w.t, relay: r, address: r.Address(), listening: l.Addr().String(), log: &syncbuf.Buffer{}}
 	r.LeadTo(n.listening)
@@ -96,7 +96,7 @@ func (w *world) startAt(r *relay.Relay) *node {
 	n.coordinator, err = coordinator.New(w.t.Context(), coordinator.Config{
 		Store: w.store, Dispatcher: n.peers, Address: n.address, WorkerID: len(w.nodes()), Logger: logger,
 		PollEvery: 5 * time.Millisecond, AnswerTimeout: patience,
-		// No retry by time: what is tried again is so because something was heard.
+		// Disable timed retries, so that a request is retried only because of an event, such as an announcement.
 		Machine: txn.Machine{RetryMillis: time.Hour.Milliseconds(), RetryMaxMillis: time.Hour.Milliseconds(), AnswerMillis: time.Hour.Milliseconds()},
 	})
 	require.NoError(w.t, err)
@@ -132,13 +132,13 @@ func (w *world) startAt(r *relay.Relay) *node {
 	return n
 }
 
-// eventually waits for the condition.
+// eventually waits until condition is true, and fails the test after waitTimeout.
 func eventually(t *testing.T, condition func() bool, why ...any) {
 	t.Helper()
 	require.Eventually(t, condition, patience, time.Millisecond, why...)
 }
 
-// linked waits until the nodes have a link to each other.
+// waitLinked waits until each of the nodes has a link to and from every other node.
 func linked(nodes ...*node) {
 	for _, n := range nodes {
 		n.t.Helper()
@@ -149,20 +149,20 @@ func linked(nodes ...*node) {
 	}
 }
 
-// knows waits until a node knows n resource managers at other nodes.
+// waitForRemoteRMs waits until the node knows exactly the given number of resource managers at other nodes.
 func (n *node) knows(remote int) {
 	n.t.Helper()
 	eventually(n.t, func() bool { return n.peers.Stats().Remote == remote }, "it should know %d resource managers elsewhere", remote)
 }
 
-// client is a transaction and resource manager on one connection to a node.
+// client is a transaction manager and a resource manager that share one connection to a node.
 type client struct {
 	t      *testing.T
 	conn   *rpc.Conn
 	orders chan rpc.Request
 }
 
-// client connects to the node itself, not by way of its relay.
+// client connects a new client directly to the node, bypassing the node's relay.
 func (n *node) client(application, resources string) *client {
 	n.t.Helper()
 	nc, err := net.Dial("tcp", n.listening)
@@ -214,7 +214,7 @@ func (c *client) commit(x string) {
 	require.Equal(c.t, protocol.StatusCommitted, r.Status, r.Message)
 }
 
-func (c *client) rollback(x string) { // its answer comes when the branches have answered
+func (c *client) rollback(x string) { // does not wait, because the reply comes only after the branches have responded
 	c.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: x}}, patience, func(protocol.Message, error) {})
 }
 
@@ -225,7 +225,7 @@ func (c *client) is(x string, s protocol.GlobalStatus) {
 	})
 }
 
-// order waits for an order and carries it out.
+// completePhaseTwo waits for a phase-two request, replies that it has succeeded, and returns the id of its branch.
 func (c *client) order() int64 {
 	c.t.Helper()
 	select {
@@ -239,7 +239,7 @@ func (c *client) order() int64 {
 	}
 }
 
-// done is the answer that an order was carried out.
+// successResponse returns the response that reports the success of a phase-two request, and the id of its branch.
 func done(order protocol.Message) (protocol.Message, int64) {
 	outcome := func(o protocol.BranchOrder, s protocol.BranchStatus) protocol.BranchOutcome {
 		return protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID, Status: s}
@@ -253,5 +253,5 @@ func done(order protocol.Message) (protocol.Message, int64) {
 	return nil, 0
 }
 
-// said counts lines of a node's log.
+// countInLog returns how often text occurs in the node's log.
 func (n *node) said(text string) int { return strings.Count(n.log.String(), text) }

@@ -51,6 +51,7 @@ func (c *Centre) Place() (Place, error) {
 	if strings.Contains(hosts, "@") {
 		return p, errors.New("config.centre has credentials; give them as config.username and config.password-file")
 	}
+
 	query := ""
 	if placeParameters[system] != nil {
 		document, query, _ = strings.Cut(document, "?")
@@ -74,7 +75,8 @@ func (c *Centre) Place() (Place, error) {
 	if err != nil {
 		return p, fmt.Errorf("config.centre %q: %w", c.Address, err)
 	}
-	if (system == "zookeeper" || system == "file") && document != "" {
+
+	if (system == "zookeeper" || system == "file") && document != "" { // these systems name a document by an absolute path
 		document = "/" + document
 	}
 	p.Document = document

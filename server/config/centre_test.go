@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/client/centre"
 )
 
-// The table of Seata's keys and the names that the settings have in Seata's files agree.
+// The table of Seata's keys in package centre must agree with the Seata aliases of the settings.
 func TestKeysForServers(t *testing.T) {
 	defaults := Default()
 	settings := Settings(&defaults)

@@ -129,6 +129,7 @@ func (c *Cluster) self(nodes []ClusterNode, cards func() ([]net.Addr, error)) (C
 		}
 		return ClusterNode{}, fmt.Errorf("cluster.node %q is not in cluster.nodes: %s", c.Node, c.Nodes)
 	}
+
 	addresses, err := cards()
 	if err != nil {
 		return ClusterNode{}, fmt.Errorf("find out which of cluster.nodes this machine is: %w; name it with cluster.node", err)

@@ -206,11 +206,13 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+
 	errs = append(errs, c.validateListen())
 	bad(c.SecondPort < 0 || c.SecondPort > 65535, "second-port %d: want 1 to 65535, or 0 for none", c.SecondPort)
 	bad(c.Data == "", "data: the directory of the store must be named")
 	bad(c.DiskReserveMiB < 0 || c.DiskReserveMiB > 1<<30, "disk-reserve-mib %d: want 0 to 2^30", c.DiskReserveMiB)
-	errs = append(errs, c.validateStore(), c.validateCluster(), c.validateTLS(), c.Centre.validate(), c.Accounts.validate(), c.SignOn.validate(), c.HTTP.validate())
+	errs = append(errs, c.validateStore(), c.validateCluster(), c.validateTLS(),
+		c.Centre.validate(), c.Accounts.validate(), c.SignOn.validate(), c.HTTP.validate())
 	bad(!oneOf(c.LogFormat, "text", "json"), "log.format %q: want text or json", c.LogFormat)
 	bad(!oneOf(c.LogLevel, "debug", "info", "warn", "error"), "log.level %q: want debug, info, warn or error", c.LogLevel)
 	bad(c.MaxConnections < 1, "max-connections %d: want at least 1", c.MaxConnections)
@@ -237,6 +239,7 @@ func (c *Config) Validate() error {
 	}
 	bad(c.Retention != 0 && c.Retention < time.Millisecond, "retention %v: want at least 1ms, or 0 for as long as suits the store", c.Retention)
 	const shortest = 100 * time.Millisecond
+	// An answer-timeout below 1 ms has already been reported above.
 	bad(c.AnswerTimeout >= time.Millisecond && c.AnswerTimeout < shortest,
 		"answer-timeout %v: want at least %v; a number without a unit is milliseconds", c.AnswerTimeout, shortest)
 	bad(c.RetryMax < c.RetryAfter, "retry-max %v is below retry-after %v", c.RetryMax, c.RetryAfter)
@@ -281,6 +284,8 @@ func (c *Config) validateStore() error {
 	return nil
 }
 
+// validateListen checks the listen address. An address other than loopback requires client certificates, unless
+// InsecureListen is set.
 func (c *Config) validateListen() error {
 	host, _, err := net.SplitHostPort(c.Listen)
 	if err != nil {

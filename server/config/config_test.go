@@ -186,7 +186,7 @@ seata:
 	}
 }
 
-// Every mistake is refused with its place and a remedy.
+// Each configuration mistake is refused with an error that gives its location and a remedy.
 func TestMistakes(t *testing.T) {
 	for _, test := range []struct {
 		name, yaml string
@@ -280,7 +280,8 @@ func TestLoopbackNeedsNoPermission(t *testing.T) {
 	require.NoError(t, c.Validate())
 }
 
-// Kubernetes sets such variables for a service whose name is "qiao".
+// Kubernetes sets variables such as QIAO_SERVICE_HOST for a service named "qiao". These variables must not cause
+// warnings.
 func TestEnvironmentOfKubernetes(t *testing.T) {
 	t.Parallel()
 	l, err := load(t, "", []string{
@@ -306,7 +307,7 @@ func TestPrintReadsBack(t *testing.T) {
 	require.Equal(t, l.Config, again.Config)
 }
 
-// The file that the packages install is valid, also with all that it proposes.
+// The configuration file that the packages install is valid, even after all of its example settings are uncommented.
 func TestPackagedSettings(t *testing.T) {
 	const packaged = "../../packaging/qiao.yaml"
 	loaded, err := Load(Sources{File: packaged})
@@ -347,7 +348,7 @@ func FuzzParseFile(f *testing.F) {
 	})
 }
 
-// Seata's server.port is its console's up to 2.4, and the one port from 2.5 on.
+// Up to Seata 2.4, server.port is the port of the console. From Seata 2.5 on, it is the server's only port.
 func TestServerPort(t *testing.T) {
 	for _, test := range []struct {
 		name, yaml, listen, warning string
@@ -392,7 +393,8 @@ func TestAConsolePortIsTheSecondPort(t *testing.T) {
 	}
 }
 
-// A file means the same however an editor, a shell or a container runtime has saved it.
+// A file yields the same settings regardless of the encoding, line endings, white space and quoting with which it was
+// saved.
 func TestFormsOfAFile(t *testing.T) {
 	const plain = "# 订单\nseata:\n  store:\n    mode: raft\nlog.format: json\ninsecure-listen: true\ndata: 数据\n"
 	want, err := load(t, plain, nil, nil)

@@ -44,6 +44,7 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 	if err != nil {
 		return fmt.Errorf("%s: %w%s", path, err, textfile.YAMLHint(content, err))
 	}
+
 	names := fileNames(settings)
 	entries = l.settleServerPort(path, entries, names)
 	seen := make(map[string]int)
@@ -82,6 +83,7 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 // memory as its text, and all settings together need only a few KiB.
 const maxSettingBytes = 1 << 20
 
+// checkSize returns an error if content is larger than maxSettingBytes, not counting comment lines.
 func checkSize(content []byte) error {
 	size, number := 0, 0
 	for line := range bytes.Lines(content) {
@@ -98,6 +100,7 @@ func checkSize(content []byte) error {
 	return nil
 }
 
+// parseFile parses a file that has at most one YAML document, and returns its values as a flat list.
 func parseFile(content []byte) ([]fileEntry, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	var document yaml.Node
@@ -133,6 +136,8 @@ func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]
 	case node.Kind != yaml.MappingNode:
 		return nil, fmt.Errorf("line %d: want \"key: value\", which lists, aliases and bare values are not", node.Line)
 	}
+
+	// The Content of a mapping node has keys and values in turn.
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key := node.Content[i].Value
 		if prefix != "" {
@@ -148,7 +153,7 @@ func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]
 }
 
 // fileTarget is the setting to which a name in the file refers. name is Qiao's key or one of Seata's aliases, and
-// setting is always Qiao's key.
+// settingKey is always Qiao's key.
 type fileTarget struct {
 	name, setting string
 	value         Value
@@ -170,6 +175,7 @@ func fileNames(settings []Setting) map[string]fileTarget {
 	return names
 }
 
+// displayNames returns the names in their usual spelling, sorted, as candidates for a "did you mean" hint.
 func displayNames(names map[string]fileTarget) []string {
 	var display []string
 	for _, t := range names {
@@ -204,7 +210,7 @@ func nearest(name string, candidates []string) (string, bool) {
 		}
 	}
 	best := ""
-	bestEdits := max(2, len(name)/4) + 1
+	bestEdits := max(2, len(name)/4) + 1 // accept 2 edits, or one for every 4 characters of a long name
 	for _, c := range candidates {
 		if n := editDistance(name, canonical(c)); n < bestEdits {
 			best = c

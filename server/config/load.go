@@ -34,8 +34,8 @@ type Loaded struct {
 	Warnings []string
 	// origin maps each explicitly set key to its source, such as a line of the file or a flag.
 	origin map[string]string
-	// assumed is a warning about how Seata's server.port was interpreted, and assumedAt is the file:line of that key.
-	// Load issues the warning only if no later source has overridden the listen address.
+	// portWarning describes how Seata's server.port was interpreted, and portOrigin is the file:line of that key. Load
+	// issues the warning only if no later source has overridden the listen address.
 	assumed, assumedAt string
 	// consolePort is the value of server.port if that is one of Seata's console ports.
 	consolePort int
@@ -65,6 +65,7 @@ func Load(src Sources) (*Loaded, error) {
 			env[name] = value
 		}
 	}
+
 	if err := l.applyCentre(src.CentreName, src.Centre, settings); err != nil {
 		return nil, err
 	}
@@ -126,6 +127,8 @@ func (l *Loaded) takeEnvironment(env map[string]string, settings []Setting) erro
 		}
 		l.origin[s.Key] = s.Env()
 	}
+
+	// Remove the known variables that are not settings, so that only unknown variables remain.
 	delete(env, FileEnv)
 	delete(env, ServerEnv)
 	delete(env, TokenEnv)

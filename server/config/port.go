@@ -22,8 +22,8 @@ const serverPort, secondPort = "server.port", "second-port"
 // written. It returns the adjusted entries.
 //
 // If the file has another key for the listen address, server.port is ignored. Otherwise a console port such as 7091
-// means that the server listens on 8091, and any other port is used as it is. The assumption is recorded in l.assumed,
-// and Load warns about it unless the environment or a flag overrides the address.
+// means that the server listens on 8091, and any other port is used as it is. The assumption is recorded in
+// l.portWarning, and Load warns about it unless the environment or a flag overrides the address.
 func (l *Loaded) settleServerPort(path string, entries []fileEntry, names map[string]fileTarget) []fileEntry {
 	at := slices.IndexFunc(entries, func(e fileEntry) bool { return canonical(e.key) == canonical(serverPort) })
 	if at < 0 {
@@ -34,6 +34,7 @@ func (l *Loaded) settleServerPort(path string, entries []fileEntry, names map[st
 	other := slices.IndexFunc(entries, func(o fileEntry) bool {
 		return canonical(o.key) != canonical(serverPort) && names[canonical(o.key)].setting == "listen"
 	})
+
 	port, err := strconv.Atoi(strings.TrimSpace(e.value))
 	switch {
 	case err != nil: // Set reports the invalid value later

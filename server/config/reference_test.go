@@ -14,7 +14,8 @@ import (
 
 var update = flag.Bool("update", false, "write the table of settings into the documentation")
 
-// compare compares what stands between two marks of a page with what should, or writes it there.
+// checkDocSection compares the generated section of a documentation page with text. With the flag -update, it writes
+// text into that section instead.
 func compare(t *testing.T, page, name, text string) {
 	t.Helper()
 	path := "../../docs/" + page
@@ -33,7 +34,7 @@ func compare(t *testing.T, page, name, text string) {
 	require.Equal(t, text, written, "docs/%s is stale: run go test ./server/config -update", page)
 }
 
-// The documentation lists every setting as it is.
+// The documentation lists every setting with its current default, help text and Seata aliases.
 func TestDocumentationListsAllSettings(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("| Key | Default | Meaning | Seata's name |\n|---|---|---|---|\n")
@@ -52,8 +53,8 @@ func TestDocumentationListsAllSettings(t *testing.T) {
 	compare(t, "configuration.md", "settings", table.String())
 }
 
-// The documentation says of each key of Seata what it does in a configuration centre, and of each setting of ours
-// whether it may be there.
+// The documentation describes the effect of each Seata key in a configuration centre, and lists the Qiao settings that
+// a centre may contain.
 func TestDocumentationListsWhatACentreMayHave(t *testing.T) {
 	var used, unused, own strings.Builder
 	used.WriteString("| Seata's key | In a Go client | In the server | A change takes effect |\n|---|---|---|---|\n")

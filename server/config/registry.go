@@ -115,6 +115,7 @@ func (c *Config) validateRegistry() error {
 			return fmt.Errorf("registry.%s.username and registry.%s.password-file: give both or neither", r.section, r.section)
 		}
 	}
+
 	switch {
 	case !known:
 		return fmt.Errorf("registry.type %q: want file, etcd3, zk, redis, nacos, consul, eureka or seata; this release knows no other registry", c.RegistryType)

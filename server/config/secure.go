@@ -10,7 +10,7 @@ type Secure struct {
 	CAFile, CertFile, KeyFile string
 }
 
-// settings binds the TLS keys under prefix. of is the name of the service in the help texts.
+// settings binds the TLS keys under prefix. service is the name of the service in the help texts.
 func (s *Secure) settings(prefix, of string) []Setting {
 	return []Setting{
 		{prefix + ".tls", "connect to " + of + " with TLS", yesNo(&s.TLS), nil},

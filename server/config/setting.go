@@ -55,7 +55,8 @@ func Env(name string) string {
 
 const envPrefix = "QIAO_"
 
-// Settings returns all settings, each bound to its field of c.
+// Settings returns all settings, each bound to its field of c. Each entry lists the key, the help text, the bound field
+// and Seata's names for the setting.
 func Settings(c *Config) []Setting {
 	seata := func(name string) []seataKey { return []seataKey{{name: name}} }
 	return slices.Concat([]Setting{
@@ -115,6 +116,7 @@ func Settings(c *Config) []Setting {
 
 type textValue struct{ p *string }
 
+// asText returns a Value for a string, which it stores without surrounding white space.
 func text(p *string) Value { return textValue{p} }
 
 func (v textValue) Set(s string) error { *v.p = strings.TrimSpace(s); return nil }

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/server/console"
 )
 
-// tools installs what package-lock.json names, once for each of its versions, and links it to
-// where Node looks for it.
+// installTools installs the npm packages in package-lock.json, and links them into the directory where Node.js looks
+// for them. The installation is cached for each version of that file.
 func tools(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("npm"); err != nil {
@@ -51,7 +51,7 @@ func tools(t *testing.T) {
 	require.NoError(t, os.Symlink(target, link))
 }
 
-// browser finds Chromium: its headless shell, which has no windows to get ready, or else the whole.
+// findBrowser returns the path of Chromium. It prefers the headless shell, which does not have to set up windows.
 func browser(t *testing.T) string {
 	t.Helper()
 	for _, name := range []string{"chromium-headless-shell", "chromium"} {
@@ -63,7 +63,7 @@ func browser(t *testing.T) string {
 	return ""
 }
 
-// run fails the test with what the command said.
+// run runs a command. If the command fails, run fails the test and shows the command's output.
 func run(t *testing.T, environment []string, command ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)

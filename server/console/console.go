@@ -44,6 +44,7 @@ func Handler() http.Handler {
 			http.NotFound(w, r)
 			return
 		}
+
 		header := w.Header()
 		header.Set("Content-Security-Policy", policy)
 		header.Set("X-Content-Type-Options", "nosniff")

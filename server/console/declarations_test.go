@@ -12,10 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// item stands for the parameter of a generic type.
+// item is a placeholder for the type parameter of a generic type.
 type item struct{}
 
-// shapes are what the API answers and takes, and of which the others are parts.
+// apiTypes lists the top-level request and response types of the API. All other types are reached through their fields.
 var shapes = []any{
 	operator.Overview{}, operator.Details{}, operator.Page[item]{}, operator.Lock{}, operator.Service{}, operator.Setting{},
 	operator.Member{}, operator.Action{}, operator.Record{}, operator.Error{},
@@ -23,7 +23,7 @@ var shapes = []any{
 	operator.Self{}, operator.Account{}, operator.MadeToken{}, operator.Token{},
 }
 
-// declarations writes the types of the API for the TypeScript compiler.
+// declarations returns the TypeScript declarations of the API's types.
 func declarations() string {
 	d := &declarer{seen: map[reflect.Type]bool{reflect.TypeFor[item](): true, reflect.TypeFor[time.Time](): true}}
 	for _, s := range shapes {
@@ -64,7 +64,7 @@ func (d *declarer) declare(t reflect.Type) {
 	fmt.Fprintf(&d.text, "  interface %s {\n%s  }\n", name, fields.String())
 }
 
-// value is the type of a value in JSON.
+// typeScriptType returns the TypeScript type of the JSON encoding of t.
 func (d *declarer) value(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Pointer:

@@ -43,7 +43,8 @@ func TestFailedOrdersInTheConsole(t *testing.T) {
 		"node", "--test", "dev/failures.js")
 }
 
-// readAndWrite rolls back a plain query, a locking query and an update, each of another row. It returns the XID.
+// readAndWrite runs a plain query, a locking query and an update, each on a different row, and then rolls the
+// transaction back. It returns the XID.
 func (s *shop) readAndWrite(b *books, preset int) string {
 	c := s.open(b.service, preset)
 	db, err := datasource.Open(s.Context(), c.RM(), datasource.Config{Driver: s.driver, DSN: b.dsn})

@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// finished are an ordinary transaction, one with hostile texts, a saga, and one of which only the outcome is left.
+// finished returns four finished transactions: an ordinary transaction, a transaction with hostile texts, a saga, and a
+// transaction of which only the outcome is known.
 func (f *fake) finished() []operator.Details {
 	began := f.ago(time.Hour)
 	kept := func(xid, name, key, cause string, uncertain bool, services ...string) operator.Details {
@@ -55,7 +56,8 @@ func (f *fake) history(r *http.Request) operator.History {
 	return page
 }
 
-// rollbacks is a partial summary with a cause for each finished transaction, and one with markup.
+// rollbacks returns a partial summary that has a cause for each finished transaction, and an additional cause that
+// contains HTML markup.
 func (f *fake) rollbacks() operator.Rollbacks {
 	r := operator.Rollbacks{Since: f.ago(time.Hour), Total: 50_000, Partial: true, Coverage: operator.Coverage{FailedSince: f.ago(200 * time.Hour)}}
 	for _, d := range f.finished() {
@@ -65,7 +67,7 @@ func (f *fake) rollbacks() operator.Rollbacks {
 	return r
 }
 
-// activity is an hour in whose last ten minutes most transactions were rolled back.
+// activity returns the counts for one hour. In its last ten minutes, most transactions were rolled back.
 func (f *fake) activity() operator.Activity {
 	a := operator.Activity{Now: f.ago(0), Seconds: 10, Missing: []string{members[2].Address}}
 	for age := time.Hour; age > 0; age -= 10 * time.Second {

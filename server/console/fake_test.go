@@ -20,16 +20,17 @@ const (
 	hung    = host + "7214093882755"
 	hostile = host + "7214093882800"
 	selling = host + "7214093882900"
-	// markup must appear on a page as it stands here.
+	// markup must appear on a page literally, and must not be interpreted as HTML.
 	markup = `<img src=x onerror="document.title='broken'"> & <b>bold</b>`
 )
 
-// wild is a text of users in which everything is that could break a page.
+// hostileText is a user-supplied text that could break a page in several ways: it has markup, control characters and a
+// very long word.
 var wild = markup + "\x1b[2J\a\u202e" + strings.Repeat("x", 300)
 
 var wildSubject = operator.HazardSubject{Key: wild, Service: wild, Call: wild, Table: wild, Branch: 7214093882801}
 
-// fake is a server of which transactions wait for a service, for an operator and for each other.
+// fake is a fake API server. Its transactions wait for a service, for an operator and for each other.
 type fake struct {
 	mu      sync.Mutex
 	started time.Time
@@ -142,7 +143,7 @@ func (f *fake) hostile() operator.Details {
 	}
 }
 
-// selling is a saga that is being undone.
+// selling returns a saga that is being compensated.
 func (f *fake) selling() operator.Details {
 	return operator.Details{
 		Transaction: operator.Transaction{
@@ -269,7 +270,7 @@ func (f *fake) find(r *http.Request) (*operator.Details, *operator.Error) {
 	return nil, &operator.Error{Code: "not_found", Message: "no transaction " + r.PathValue("xid") + " is open", Remedy: "see its audit record"}
 }
 
-// act ends a transaction when it is resolved or rolled back.
+// act handles an operator's action. The actions resolve and rollback end the transaction.
 func (f *fake) act(r *http.Request) (*operator.Details, *operator.Error) {
 	d, failure := f.find(r)
 	if failure != nil {

@@ -31,13 +31,13 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// dev/hazards.js looks at what real services leave on a real server. Their names and errors have no word in lower
-// case, so any such word on a Chinese page is Qiao's.
+// dev/hazards.js inspects the hazards that real services report to a real server. The services' names and errors have
+// no lower-case words, so any lower-case word on a Chinese page is an untranslated text of Qiao.
 func TestHazardsInTheConsole(t *testing.T) {
 	testenv.Integration(t)
 	tools(t)
 	chromium := browser(t)
-	server := testenv.Qiao(t, "--disk-reserve-mib", "0") // or a full disk would add a warning
+	server := testenv.Qiao(t, "--disk-reserve-mib", "0") // otherwise a full disk would add a warning
 	s := newShop(&world{T: t, address: server.Address(), driver: "pgx"})
 	for i := range 20 {
 		s.order(s.safe, fmt.Sprint("A-", i), s.call("/TAKE"))
@@ -70,12 +70,12 @@ func TestHazardsInTheConsole(t *testing.T) {
 	run(t, []string{"CONSOLE=http://" + s.address, "CHROMIUM=" + chromium, "SEEN=" + string(answer)}, "node", "--test", "dev/hazards.js")
 }
 
-// shop is an order service with the preset and one without, and the stock service that they call.
+// shop holds two order services, safe with a preset and lax without a preset, and the stock service that both call.
 type shop struct {
 	*world
 	safe, lax *client.Client
 	stock     *httptest.Server
-	// entered gets a value from each call of /HANG.
+	// entered receives a value each time the handler of /HANG starts.
 	entered chan struct{}
 }
 
@@ -155,14 +155,15 @@ func (s *shop) call(path string) func(context.Context) error {
 	}
 }
 
-// abandon returns while a call runs, as a breaker does.
+// abandon returns while one of its calls is still running, as a circuit breaker does after a timeout.
 func (s *shop) abandon(ctx context.Context) error {
 	go func() { _ = s.call("/HANG")(ctx) }()
 	<-s.entered
 	return s.call("/TAKE")(ctx)
 }
 
-// order returns the XIDs of its attempts. The pages tell their outcomes.
+// order runs fn in a global transaction, and returns the XIDs of its attempts. It ignores the error, because the
+// outcomes are checked on the console's pages.
 func (s *shop) order(c *client.Client, key string, fn func(context.Context) error) (attempts []string) {
 	_ = c.TM().Run(s.Context(), tm.Options{Name: "下单", BusinessKey: key, Retries: 1}, func(ctx context.Context) error {
 		attempts = append(attempts, xid.FromContext(ctx))
@@ -181,7 +182,8 @@ func (s *shop) timedOut() (x string) {
 	return x
 }
 
-// stuck leaves a refused transaction whose rollback waits for a resource that nobody serves.
+// stuck creates a transaction whose commit is refused, and whose rollback then waits for a resource that has no
+// connected client.
 func (s *shop) stuck(fn func(context.Context) error) (x string) {
 	err := s.safe.TM().Run(s.Context(), tm.Options{Name: "下单", BusinessKey: "B-7"}, func(ctx context.Context) error {
 		x = xid.FromContext(ctx)

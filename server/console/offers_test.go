@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// consequences are the sentences with which the coordinator offers its actions, as a JSON array.
+// consequences returns, as a JSON array, the sentences that describe the actions that the coordinator offers.
 func consequences(t *testing.T) string {
 	t.Helper()
 	statuses := []protocol.GlobalStatus{

@@ -34,8 +34,8 @@ import (
 
 var every = flag.Bool("every", false, "end what hangs in the console on every database, not on MariaDB alone")
 
-// On call with the console alone: dev/oncall.js finds and ends what this test leaves hanging on a
-// real server, and the books are right afterwards.
+// An on-call operator needs only the console. The test leaves several transactions stuck on a real server, and
+// dev/oncall.js finds and ends them. Afterwards the databases must have the correct values.
 func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
 	testenv.Integration(t)
 	tools(t)
@@ -49,7 +49,7 @@ func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
 		{"mysql", schema.MySQL, testenv.MariaDB, fence.New}, {"pgx", schema.PostgreSQL, testenv.PostgreSQL, fence.NewPostgreSQL},
 	} {
 		if database.dialect != schema.MySQL && !*every {
-			continue // cmd/qiao does the same on both, with commands
+			continue // the tests of cmd/qiao run the same scenario on both databases, with commands
 		}
 		t.Run(database.driver, func(t *testing.T) {
 			w := &world{T: t, address: servertest.Start(t), driver: database.driver}
@@ -57,7 +57,7 @@ func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
 			warehouse := w.books("warehouse", database.source(t), database.dialect)
 			f, err := database.fence(stock.plain, "")
 			require.NoError(t, err)
-			hands := http.NewServeMux() // of the operator, beside the console
+			hands := http.NewServeMux() // performs the steps that the operator takes outside of the console
 			hands.HandleFunc("POST /correct", func(http.ResponseWriter, *http.Request) {
 				w.exec(stock.plain, "UPDATE stock SET amount = 99 WHERE item = 'nail'")
 			})
@@ -83,7 +83,7 @@ type world struct {
 	address, driver string
 }
 
-// books are a database of a service, as a program has it that knows no global transactions.
+// serviceDB is the database of a service. plain accesses it directly, outside of any global transaction.
 type books struct {
 	service, dsn string
 	plain        *sql.DB
@@ -105,7 +105,7 @@ func (w *world) books(service, dsn string, dialect schema.Dialect) *books {
 	return &books{service, dsn, db}
 }
 
-// service starts a process of a service, as it were.
+// service simulates the start of a service's process: it opens a new client and the service's database.
 func (w *world) service(b *books) (*client.Client, *sql.DB) {
 	c, err := client.Open(w.Context(), client.Config{Addresses: []string{w.address}, ApplicationID: b.service})
 	require.NoError(w, err)
@@ -115,7 +115,7 @@ func (w *world) service(b *books) (*client.Client, *sql.DB) {
 	return c, db
 }
 
-// dirty leaves a rollback that meets somebody else's change.
+// leaveDirtyRollback creates a transaction whose rollback stops, because another writer has changed its row.
 func (w *world) dirty(c *client.Client, db, plain *sql.DB) (x string) {
 	err := c.TM().Run(w.Context(), tm.Options{Name: "order nails"}, func(ctx context.Context) error {
 		x = xid.FromContext(ctx)
@@ -127,7 +127,7 @@ func (w *world) dirty(c *client.Client, db, plain *sql.DB) (x string) {
 	return x
 }
 
-// away leaves an open transaction whose service has died.
+// leaveDeadService creates an open transaction with a branch whose service has died.
 func (w *world) away(caller *client.Client, b *books) string {
 	c, err := client.Open(w.Context(), client.Config{Addresses: []string{w.address}, ApplicationID: b.service})
 	require.NoError(w, err)
@@ -141,7 +141,7 @@ func (w *world) away(caller *client.Client, b *books) string {
 	return tx.XID()
 }
 
-// hungTry leaves a try that does not return.
+// hungTry creates a transaction with a TCC branch whose try function does not return.
 func (w *world) hungTry(c *client.Client, f *fence.Fence) string {
 	change := func(ctx context.Context, tx *sql.Tx, by int) error {
 		_, err := tx.ExecContext(ctx, fmt.Sprintf("UPDATE stock SET amount = amount + %d WHERE item = 'cap'", by))
@@ -169,7 +169,8 @@ func (w *world) hungTry(c *client.Client, f *fence.Fence) string {
 	return <-entered
 }
 
-// halted leaves a saga in code whose step fails, and that needs the result "ch_1" of it.
+// leaveHaltedSaga creates a saga, written in code, that halts because a step fails. The operator must supply "ch_1" as
+// the result of that step.
 func (w *world) halted(c *client.Client) string {
 	engine, err := saga.Open(w.Context(), saga.Config{Store: sagalog.NewMemory(), Coordinator: c.Saga()})
 	require.NoError(w, err)

@@ -20,10 +20,10 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// password is that of ann, the first administrator.
+// password is the password of ann, the first administrator.
 const password = "correct horse battery"
 
-// idle is a coordinator without transactions.
+// idleCoordinator is a coordinator without transactions.
 type idle struct{}
 
 func (idle) Stats() coordinator.Stats     { return coordinator.Stats{} }
@@ -32,7 +32,7 @@ func (idle) Operate(context.Context, string, operator.Action, string) error {
 	return nil
 }
 
-// peoplesServer is the production API, with an account, and the console before it.
+// serverWithAccounts starts a server with the production API and the console, and with one account.
 func peoplesServer(t *testing.T) *httptest.Server {
 	logger := slog.New(slog.DiscardHandler)
 	store := memory.New()

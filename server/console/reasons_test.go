@@ -13,17 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// productDirs have the code whose texts can reach the pages.
+// productDirs lists the directories with code whose texts can appear in the console.
 var productDirs = []string{"client", "cmd/qiao/internal/settings", "datasource", "internal", "protocol", "rm", "saga", "server", "storage", "tm"}
 
 func isProductCode(path string) bool {
 	return strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") && !strings.Contains(path, "testdata")
 }
 
-// punctuation joins texts that are apart in the source.
+// punctuation holds the characters that join texts which are separate strings in the source.
 const punctuation = " ,.:;()"
 
-// translatedParts returns the English phrases, split at the places of their values.
+// translatedParts returns the English phrases of the translation tables, split at their placeholders.
 func translatedParts(t *testing.T) (parts []string) {
 	place := regexp.MustCompile(`\{\w+\}`)
 	for _, name := range []string{"reasons.js", "causes.js", "errors.js"} {
@@ -42,7 +42,8 @@ func translatedParts(t *testing.T) (parts []string) {
 	return parts
 }
 
-// A reason that is reworded in the source would silently lose its translation.
+// Each translated phrase must occur in the source. Otherwise a reason that is reworded there would silently lose its
+// translation.
 func TestTranslatedReasonsAreInTheSource(t *testing.T) {
 	var source strings.Builder
 	root := os.DirFS("../..")

@@ -25,8 +25,8 @@ import (
 
 var screenshot = flag.String("screenshot", "", "the PNG file to which TestScreenshot writes")
 
-// dev/screenshot.js takes the README's picture of a shop with a dirty row, a payment provider that is down, and two
-// orders in progress.
+// dev/screenshot.js takes the screenshot for the README. It shows a shop with a dirty row, a payment provider that is
+// down, and two orders in progress.
 func TestScreenshot(t *testing.T) {
 	if *screenshot == "" {
 		testenv.LeftTo(t, "make screenshot")

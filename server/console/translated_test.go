@@ -17,16 +17,17 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The texts of these fields of a hazard or a warning, and of the arguments of these functions, reach the pages.
+// The console shows the texts in the fields shownFields of the types shownTypes, and the arguments of the functions
+// shownCalls.
 var (
 	shownTypes  = []string{"Hazard", "finding", "Warning"}
 	shownFields = []string{"Cause", "cause", "Found", "Remedy", "remedy"}
 	shownCalls  = []string{"mismatchf", "orphanMismatch", "lateWrite", "hazard", "warn", "undecided", "StartWrite"}
-	// reporting finds the packages in which those names have that meaning.
+	// reporting matches the source of the packages in which these names refer to hazards and warnings.
 	reporting = regexp.MustCompile(`ext\.Hazard|HazardKind|operator\.Warning\{|StartWrite\(`)
 )
 
-// A new hazard or warning would appear in English on the Chinese pages.
+// Each hazard and warning needs a translation. Otherwise it would appear in English on the Chinese pages.
 func TestEachHazardAndWarningIsTranslated(t *testing.T) {
 	parts := translatedParts(t)
 	slices.SortFunc(parts, func(a, b string) int { return len(b) - len(a) })
@@ -87,7 +88,7 @@ func shownTexts(t *testing.T) (all []string) {
 	return all
 }
 
-// shownValues returns the expressions that n hands to the pages.
+// shownValues returns the expressions in n whose values the console shows.
 func shownValues(n ast.Node) (values []ast.Expr) {
 	switch n := n.(type) {
 	case *ast.CallExpr:
@@ -126,8 +127,8 @@ func nameOf(e ast.Expr) string {
 	return ""
 }
 
-// flow collects the literals that expressions are made of. It follows local variables, constants, errors and functions
-// within one package, by their names.
+// literalCollector collects the string literals from which expressions are built. It follows local variables,
+// constants, errors and functions within one package, by their names.
 type flow struct {
 	decls []ast.Decl
 	seen  map[ast.Node]bool
@@ -156,7 +157,7 @@ func (f *flow) follow(scope ast.Decl, values ...ast.Expr) {
 	}
 }
 
-// define follows what scope or the package gives to a name.
+// followDefinitions follows the values that are assigned to name, in scope or at package level.
 func (f *flow) define(scope ast.Decl, name string) {
 	for n := range ast.Preorder(scope) {
 		switch n := n.(type) {

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// advise reserves t:1 for a second, with advice as any client may send it.
+// advise begins a transaction and reserves the row t:1, waiting for up to a second. The request suggests the given
+// counters, as any client may.
 func (b *bench) advise(counters string) (string, *answer) {
 	x := b.begin(time.Hour)
 	return x, b.askWith(ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: "t:1"},

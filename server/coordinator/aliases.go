@@ -88,9 +88,9 @@ func (r *registration) checkAliases(ctx context.Context) error {
 	return r.firstConflict(ctx, rows, nil)
 }
 
-// ownsBeside reports whether held is a lock under an alias, on a row that the request's transaction has already locked
-// exclusively under its own resource id. The caller ignores that lock. Writers in two clones of a database can register
-// the same row at the same time, and would otherwise wait for each other.
+// ownsUnderOwnID reports whether held is a lock under an alias, on a row that the request's transaction has already
+// locked exclusively under its own resource id. The caller ignores that lock. Writers in two clones of a database can
+// register the same row at the same time, and would otherwise wait for each other.
 func (r *lockRequest) ownsBeside(ctx context.Context, held *storage.LockHeld) bool {
 	if !r.UnderAlias(held.Key) {
 		return false

@@ -33,7 +33,7 @@ func TestLocksConflictAcrossAliases(t *testing.T) {
 	}, map[string]bool{"in memory": true, "distant": false})
 }
 
-// withAliases runs a test in which "db" and "copy" are taken for one database.
+// withAliases runs a test in which the resource ids "db" and "copy" are aliases of one database.
 func withAliases(t *testing.T, test func(t *testing.T, b *bench)) {
 	aliases := map[string][]string{"db": {"copy"}, "copy": {"db"}}
 	cfg := Config{Sole: true, Aliases: func(id string) []string { return aliases[id] }}
@@ -99,7 +99,7 @@ func TestADecisionIsNotAwaitedOfLaterHoldersOfAnAlias(t *testing.T) {
 func TestHoldersOfLookalikeRowsDoNotWaitForEachOther(t *testing.T) {
 	withAliases(t, func(t *testing.T, b *bench) {
 		aliases := b.c.cfg.Aliases
-		b.c.cfg.Aliases = nil // as if they had asked at the same moment
+		b.c.cfg.Aliases = nil // Skip the check of aliases, as if both transactions had registered at the same moment.
 		one, two := b.holder("t:1"), b.begin(time.Minute)
 		b.register(two, protocol.TypeAT, "copy", "t:1")
 		b.c.cfg.Aliases = aliases

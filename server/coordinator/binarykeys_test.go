@@ -22,7 +22,7 @@ func TestBinaryKeys(t *testing.T) {
 	for i := range 600 {
 		batch = append(batch, fmt.Sprintf("[1, %s%d, %d]", strings.Repeat("-101, ", 13), i/100, i%100))
 	}
-	// The keys of our clients are stored as they come, as all were by earlier releases.
+	// Lock keys from Qiao's clients are stored unchanged. Earlier releases stored all lock keys that way.
 	earlier := ours
 	cases := []struct {
 		key      string
@@ -41,7 +41,7 @@ func TestBinaryKeys(t *testing.T) {
 		{"t:7_[1, 2]", writer{java, "t:8_[1, 2]"}, false},
 		{"t:[5]", writer{ours, "t:0x05"}, true},
 		{"t:[]", writer{ours, "t:0x"}, true},
-		// Text, of which the SDK locks the longest piece.
+		// These are text keys. The SDK locks the longest piece of a text key.
 		{"t:[5]", writer{ours, "t:[5]"}, true},
 		{"t:[5]_[1, 2]", writer{ours, "t:[5]_0x0102"}, true},
 		{"t:[1, 22]", writer{ours, "t: 22]"}, true},

@@ -30,7 +30,7 @@ const (
 // retries later.
 type blockers map[string]Blocker
 
-// refused records that a request has stopped waiting for the lock held, and was refused.
+// recordRefusal records that a request was refused because of the given lock, and has stopped waiting for it.
 func (b blockers) refused(held *storage.LockHeld, now int64) {
 	one, known := b[held.Holder.XID]
 	if known || len(b) < maxBlockers {

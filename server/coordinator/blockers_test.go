@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Whoever holds a row for long is found among thousands who hold one for a moment.
+// A transaction that holds a row for a long time stays in the list, among thousands that hold a row only briefly.
 func TestWhoIsMetOftenIsRemembered(t *testing.T) {
 	b := make(blockers)
 	refused := func(x string, now int64) {
@@ -30,7 +30,7 @@ func TestWhoIsMetOftenIsRemembered(t *testing.T) {
 	require.Empty(t, b.list(10_000+blocksFor))
 }
 
-// Clients of both kinds are refused, and the rows of a transaction that has ended are nobody's.
+// Refusals of Java clients and of Qiao's clients both count for the transaction that holds the row.
 func TestRefusalsAreTrouble(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		holder := b.begin(time.Minute)

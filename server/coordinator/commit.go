@@ -11,8 +11,8 @@ import (
 // commitRequest holds the state of a GlobalCommit request until its reply is sent.
 type commitRequest struct {
 	c *Coordinator
-	// qiao and http say which kind of client has asked. receipt is true if the request included a receipt, the list of
-	// work that the initiator expects to commit.
+	// qiao and http say which kind of client has asked. hasReceipt is true if the request included a receipt, the list
+	// of work that the initiator expects to commit.
 	qiao, http, receipt bool
 	// mismatch describes how the receipt differs from the registered branches. It is set at the decision, which may be
 	// long before the reply.

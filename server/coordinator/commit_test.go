@@ -38,7 +38,7 @@ func TestReceiptIsComparedWithABranchOfTheSameBatch(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		b.store.close()
-		b.ask(java, &protocol.BranchRegister{XID: x, Type: protocol.TypeAT, ResourceID: "orders"}) // the others queue behind it
+		b.ask(java, &protocol.BranchRegister{XID: x, Type: protocol.TypeAT, ResourceID: "orders"}) // the next requests queue behind this write
 		b.registerMarked(b.c, x)
 		first := b.commitNothing(x, true)
 		repeated := b.commitNothing(x, true)
@@ -55,7 +55,7 @@ func TestReceiptIsComparedWithABranchOfAnotherNode(t *testing.T) {
 		b.rms.answerWith((*ordered).done)
 		other := b.node(Config{Address: "10.0.0.2:8091", WorkerID: 2})
 		defer other.Close()
-		x := b.begin(time.Minute) // the first node remembers it without branches
+		x := b.begin(time.Minute) // the first node caches the transaction's state without branches
 		b.registerMarked(other, x)
 		requireOrphan(t, b.commitNothing(x, true), protocol.StatusRollbacked)
 	})

@@ -161,12 +161,12 @@ type Coordinator struct {
 	readLocks  readLocks
 	initiators initiators
 	failing    failingTransactions
-	// inquiries is a semaphore that limits concurrent inquiries about sagas. See checkWaiting.
+	// inquiries is a semaphore that limits concurrent inquiries about sagas. See checkSagaWaiting.
 	inquiries chan struct{}
 
-	// near is true if reads from the store never block, so that they need no separate goroutine.
+	// readsInline is true if reads from the store never block, so that they need no separate goroutine.
 	near bool
-	// queue is the store if it writes Batches in order, as the embedded log does. Otherwise it is nil.
+	// orderedStore is the store if it writes Batches in order, as the embedded log does. Otherwise it is nil.
 	queue storage.Queue
 
 	unused sync.Pool // recycled *lane values
@@ -174,7 +174,7 @@ type Coordinator struct {
 	draining atomic.Bool
 	closing  chan struct{}
 	runners  *workerPool
-	// work counts running lanes, queries and background loops. No new work starts once stopped is set. stopping guards
+	// work counts running lanes, queries and background loops. No new work starts once stopped is set. stopMu guards
 	// stopped.
 	work     sync.WaitGroup
 	stopping sync.RWMutex
@@ -271,7 +271,8 @@ func (c *Coordinator) Close() {
 	}
 	c.work.Wait()
 	if first {
-		c.runners.close() // Close the pool only after Wait, because work that has passed enter may still call spawn.
+		// Close the pool only after Wait, because work that beginWork has admitted may still call spawn.
+		c.runners.close()
 	}
 	for i := range c.lanes {
 		c.lanes[i].abandonAll()
@@ -279,8 +280,8 @@ func (c *Coordinator) Close() {
 	c.locks.close()
 }
 
-// enter registers a unit of work that Close waits for. The caller must call c.work.Done when it has finished. After
-// Close, enter registers nothing and returns false.
+// beginWork registers a unit of work that Close waits for. The caller must call c.work.Done when it has finished. After
+// Close, beginWork registers nothing and returns false.
 func (c *Coordinator) enter() bool {
 	c.stopping.RLock()
 	defer c.stopping.RUnlock()

@@ -46,7 +46,7 @@ func closedStore(t *testing.T) storage.Store {
 	return s
 }
 
-// A new id is above all that any node stored, whatever the clock says (I8).
+// A new id is higher than every id that any node has stored, even if the clock was set back (I8).
 func TestIDsAreNotReused(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	g := newIDs(func() int { return 3 }, at(now), 0)
@@ -77,7 +77,7 @@ func TestIDsAreNotReused(t *testing.T) {
 	require.Len(t, seen, 8000)
 }
 
-// Drain lets what is under way end and begins nothing more.
+// Drain lets the requests in progress finish, and refuses new transactions.
 func TestDrain(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -101,7 +101,7 @@ func TestDrain(t *testing.T) {
 	})
 }
 
-// After Close everybody has an answer, and nothing touches the store.
+// After Close, every waiting client has a reply, and the coordinator no longer uses the store.
 func TestClose(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -126,7 +126,7 @@ func TestClose(t *testing.T) {
 	})
 }
 
-// Messages that are no request of a TM or RM are left to others.
+// Handle returns false for a message that is not a request of a transaction manager or a resource manager.
 func TestHandleKnowsItsMessages(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		for _, m := range []protocol.Message{
@@ -137,7 +137,7 @@ func TestHandleKnowsItsMessages(t *testing.T) {
 	})
 }
 
-// A transaction nobody knows has the answers that Java's server gives.
+// Requests for an unknown transaction get the same replies as from Seata's Java server.
 func TestUnknownTransaction(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		const xid = "10.0.0.1:8091:77"
@@ -164,7 +164,7 @@ func TestRefusalsHaveCodes(t *testing.T) {
 	})
 }
 
-// A repeated registration with its request key is the same branch (I14).
+// A registration that is repeated with the same request key returns the same branch (I14).
 func TestRequestKey(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -198,7 +198,7 @@ func TestLockQuery(t *testing.T) {
 	})
 }
 
-// The answer to a question about whole tables says that it was understood.
+// The reply to a lock query for whole tables confirms that the coordinator has understood the extension.
 func TestTableQuery(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		holder := b.begin(time.Minute)
@@ -220,7 +220,7 @@ func TestTableQuery(t *testing.T) {
 	})
 }
 
-// A store that cannot tell what is due is asked again.
+// The due-loop retries a transaction that is due until the store stops failing.
 func TestDueLoopSurvivesTheStore(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.rms.answerWith((*ordered).done)
@@ -240,7 +240,7 @@ func TestDueLoopSurvivesTheStore(t *testing.T) {
 	})
 }
 
-// What has failed is tried again soon, although the time at which it was to be is hours away now.
+// A failed phase two is retried soon, although its due time is hours away after the clock was set back.
 func TestAClockThatIsSetBackDelaysNoDecision(t *testing.T) {
 	var back atomic.Int64
 	clock := func() time.Time { return time.Now().Add(-time.Duration(back.Load())) }
@@ -258,10 +258,11 @@ func TestAClockThatIsSetBackDelaysNoDecision(t *testing.T) {
 	})
 }
 
-// at is a clock that stands still.
+// fixedClock returns a clock that always reports the given time.
 func at(now time.Time) func() time.Time { return func() time.Time { return now } }
 
-// A node on a shared store takes another worker id when it has lost its own.
+// A node on a shared store takes another worker id when it has lost its own. Its ids must then be higher than the ids
+// of that worker id's previous owner.
 func TestIDsOfAWorkerThatAnotherNodeWas(t *testing.T) {
 	now := time.Now()
 	worker := 0

@@ -117,6 +117,7 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 	visible := func(b *storage.Branch) bool {
 		return b != nil && b.ID&sequenceMask <= cursor && !ext.LocksOnly(b.ApplicationData)
 	}
+	// The map caches, for each holder's XID, the sorted hashes of the rows that its visible branches have changed.
 	changedBy := map[string][]uint64{}
 	return func(held *storage.LockHeld) bool {
 		if held.Holder.Shared {

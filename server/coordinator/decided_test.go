@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// decisions is the answer to an ext.CheckDecided.
+// decisions holds the parsed reply to an ext.CheckDecided.
 type decisions struct {
 	ext.Decided
 	ext.Conflict

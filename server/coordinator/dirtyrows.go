@@ -47,8 +47,8 @@ func (d *dirtyRows) init(now time.Time) {
 	d.youngSince = now
 }
 
-// noteRelease records the dirty rows that the transition from was to next releases. Call it before the Batch is
-// submitted, so that a reader that finds a row unlocked also finds the record.
+// noteRelease records the dirty rows that the transition from the state before to the state next releases. Call it
+// before the Batch is submitted, so that a reader that finds a row unlocked also finds the record.
 func (d *dirtyRows) noteRelease(was, next *storage.State, clock func() time.Time) {
 	var rows []uint64
 	if commits := txn.Status(was) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next)); commits {
@@ -80,8 +80,8 @@ func appendRows(rows []uint64, b *storage.Branch) []uint64 {
 	if ext.LocksOnly(b.ApplicationData) { // the branch has locked rows without changing them
 		return rows
 	}
+	// The store has accepted the lock key, so parsing it cannot fail.
 	_ = storage.EachRowAt(b.LockKey, func(table, pk string, offset int) error {
-		// The store has accepted the lock key, so parsing it cannot fail.
 		hash := rowHash(table, pk)
 		if _, shared := b.SharedAt(offset); shared {
 			hash |= sharedBit
@@ -92,8 +92,8 @@ func appendRows(rows []uint64, b *storage.Branch) []uint64 {
 	return rows
 }
 
-// releasedBranches yields the branches that have changed rows, and that lose their locks in the transition from was to
-// next.
+// releasedBranches yields the branches that have changed rows, and that lose their locks in the transition from the
+// state before to the state next.
 func releasedBranches(was, next *storage.State) iter.Seq[*storage.Branch] {
 	return func(yield func(*storage.Branch) bool) {
 		for i := range was.Branches {

@@ -6,8 +6,8 @@
 //   - [Coordinator.Handle] in handle.go, which receives all requests. Start reading there.
 //   - Lanes (lane.go, run.go). A lane is the event queue of one transaction. The events that wait in it share one
 //     Batch.
-//   - Rounds (round.go, queue.go). A round is a set of phase-two requests that are sent together, through a bounded
-//     queue for each resource manager. Identifiers call a phase-two request an "order".
+//   - Rounds (round.go, phasetwoqueue.go). A round is a set of phase-two requests that are sent together, through a
+//     bounded queue for each resource manager. Identifiers call a phase-two request an "order".
 //   - The due-loop (due.go), the only scheduler, which handles timeouts and retries.
 //   - Waiting for row locks (lockrequest.go, lockwaits.go), which drives server/lockqueue.
 //

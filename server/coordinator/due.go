@@ -27,12 +27,12 @@ type dueLoop struct {
 	ticking map[string]struct{}
 	// forced lists the XIDs that get a Tick at the next Poll even if they are not due.
 	forced []string
-	// troubled is the time of the store's last failure. silent counts the failures that alarm has suppressed since the
-	// last log message.
+	// lastStoreFailure is the time of the store's last failure. suppressedFailures counts the failures that alarm has
+	// suppressed since the last log message.
 	troubled time.Time
 	silent   int
 	alarm    Alarm
-	// looked is the time of the last Poll, in Unix milliseconds.
+	// lastPoll is the time of the last Poll, in Unix milliseconds.
 	looked atomic.Int64
 }
 
@@ -87,6 +87,7 @@ func (c *Coordinator) ApplicationUp(applicationID string) {
 	c.tryAgain(c.waits.upOf(applicationID))
 }
 
+// forceTicks makes the next Poll send a Tick to these transactions, even if they are not due.
 func (c *Coordinator) tryAgain(xids []string) {
 	d := &c.due
 	d.mu.Lock()
@@ -154,6 +155,7 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	c.rollBackAbandoned()
 	c.logConditions()
 	c.failing.sweep(now)
+
 	d := &c.due
 	if now < d.looked.Load()-setBackMillis {
 		if err := c.Resume(ctx); err != nil {
@@ -161,6 +163,8 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 		}
 	}
 	d.looked.Store(now)
+
+	// Forced Ticks come first. Transactions that are due get the remaining slots.
 	d.mu.Lock()
 	room := max(0, maxTicking-len(d.ticking))
 	n := min(room, len(d.forced))
@@ -196,7 +200,7 @@ func (c *Coordinator) logConditions() {
 	c.late.logSummary(now, c.stats.begun.Load(), c.cfg.Logger)
 }
 
-// tick submits a Tick for the transaction x, unless a Tick is already in progress.
+// tick submits a Tick for the transaction, unless a Tick is already in progress.
 func (c *Coordinator) tick(x string, forced bool) {
 	d := &c.due
 	d.mu.Lock()
@@ -253,7 +257,7 @@ func (c *Coordinator) answerOverdue(now int64) {
 	}
 	// Sort the XIDs, because server/sim needs a deterministic order.
 	for _, x := range slices.Sorted(maps.Keys(overdue)) {
-		// Use query, so that a slow store does not block the due-loop.
+		// Use runRead, so that a slow store does not block the due-loop.
 		c.query(func(ctx context.Context) { c.answerStatus(ctx, x, overdue[x]) })
 	}
 }

@@ -82,8 +82,8 @@ const (
 	inquiryQueueTime = 5 * time.Second
 )
 
-// checkWaiting asks a saga's application whether the saga is waiting or making progress, rather than failing. It
-// returns a with SagaWaits set accordingly.
+// checkSagaWaiting asks a saga's application whether the saga is waiting or making progress, rather than failing. It
+// returns the answer with SagaWaits set accordingly.
 func (c *Coordinator) checkWaiting(clients Inquirer, o *txn.Order, a txn.Answer) txn.Answer {
 	select {
 	case c.inquiries <- struct{}{}:

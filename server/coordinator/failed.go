@@ -21,6 +21,8 @@ func Elsewhere(m protocol.Message, why string) protocol.Message {
 	})
 }
 
+// failedResponse builds the failure response of the type that matches the request m. resultFor receives the usual
+// exception code for that request, and returns the result to send.
 func failed(m protocol.Message, because func(protocol.ExceptionCode) protocol.TxResult) protocol.Message {
 	switch m := m.(type) {
 	case *protocol.GlobalBegin:

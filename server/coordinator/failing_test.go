@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// requireFailing allows for the seconds that an answer or a poll takes.
+// requireFailing checks the number and age of the failing transactions. The age may be off by the seconds that a
+// response or a poll takes.
 func (b *bench) requireFailing(count int, age time.Duration) {
 	b.t.Helper()
 	synctest.Wait()
@@ -50,7 +51,7 @@ func TestFailingPhaseTwoHasAnAge(t *testing.T) {
 					xids = append(xids, b.begin(time.Hour))
 					b.register(xids[len(xids)-1], mode, "db", "")
 				}
-				time.Sleep(10 * time.Minute) // the time before the decision is no failure
+				time.Sleep(10 * time.Minute) // the time before the decision does not count as failing
 				b.requireFailing(0, 0)
 				b.ask(java, commitOf(xids[0]))
 				b.ask(java, commitOf(xids[1]))
@@ -81,7 +82,8 @@ func TestFailingPhaseTwoHasAnAge(t *testing.T) {
 	}
 }
 
-// The nodes of a shared store take turns at a transaction, and none hears when another ends it.
+// The nodes of a shared store take turns in retrying a transaction. A node is not notified when another node ends the
+// transaction.
 func TestNodesOfAStoreCountEachFailureOnce(t *testing.T) {
 	cfg := Config{PollEvery: time.Second}
 	withOthers(t, cfg, func(t *testing.T, b *bench) {
@@ -92,7 +94,7 @@ func TestNodesOfAStoreCountEachFailureOnce(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 
 		first := b.c
-		first.Close() // so that the other gets every turn
+		first.Close() // so that the other node makes every retry
 		other := cfg
 		other.Address = "10.0.0.2:8091"
 		b.c = b.node(other)
@@ -111,11 +113,11 @@ func TestNodesOfAStoreCountEachFailureOnce(t *testing.T) {
 	})
 }
 
-// engines are resource managers that answer inquiries.
+// sagaEngines simulates resource managers that also respond to inquiries.
 type engines struct {
 	*managers
 	waits, advances atomic.Bool
-	// delay is how long an answer takes.
+	// delay is how long the response to an inquiry takes.
 	delay                time.Duration
 	asked, running, peak atomic.Int64
 }
@@ -133,7 +135,7 @@ func (e *engines) Inquire(ext.Inquiry, string) ext.Report {
 	return ext.Report{Busy: true, Advances: e.advances.Load()}
 }
 
-// withEngines replaces the coordinator by one that can inquire.
+// withEngines replaces the coordinator by a new coordinator whose Dispatcher supports inquiries.
 func (b *bench) withEngines(delay time.Duration) *engines {
 	e := &engines{managers: b.rms, delay: delay}
 	b.c.Close()
@@ -176,11 +178,11 @@ func TestResumedSagaThatWaitsDoesNotFail(t *testing.T) {
 				require.Equal(t, unanswered, b.c.Stats().Unanswered)
 				require.Empty(t, b.c.Trouble().Away)
 
-				e.waits.Store(false) // its next step fails
+				e.waits.Store(false) // the saga's next step fails
 				time.Sleep(5 * time.Minute)
 				require.InDelta(t, 5*60-25, b.c.Stats().FailingFor.Seconds(), 25, "the wait is no part of the age")
 
-				e.waits.Store(true) // which is no excuse for not being undone
+				e.waits.Store(true) // a saga that must roll back counts as failing even while it waits
 				b.report(x, protocol.StatusRollbackRetrying)
 				time.Sleep(5 * time.Minute)
 				require.Equal(t, 1, b.c.Stats().Failing)

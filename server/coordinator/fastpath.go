@@ -100,7 +100,9 @@ func (f *fastPath) add(r *lockRequest) bool {
 			}
 			return use
 		}).owner
-		reserved := r.Kind != lockqueue.Reservation && owner != nil && owner.XID == r.XID && owner.fast == fastGranted
+		// A request other than a reservation may rely on a reservation that was granted to its own transaction.
+		reserved := r.Kind != lockqueue.Reservation &&
+			owner != nil && owner.XID == r.XID && owner.fast == fastGranted
 		if owner != r && !reserved {
 			f.disown(r, r.Rows[:i])
 			return false
@@ -136,7 +138,7 @@ func (f *fastPath) grant(r *lockRequest, leaseEnd int64) bool {
 	return r.fast != notFast
 }
 
-// remove removes the matching requests of the transaction x, and reports whether there were any.
+// remove removes the matching requests of one transaction, and reports whether there were any.
 func (f *fastPath) remove(x string, match func(*lockRequest) bool) bool {
 	s := lockShard(&f.transactions, x)
 	defer s.mu.Unlock()
@@ -206,4 +208,5 @@ func (l *lockWaits) promoteOwners(rows []storage.RowKey, n int) {
 	}
 }
 
+// is reports whether other is the same request. It serves as a match function for fastPath.remove.
 func (r *lockRequest) is(other *lockRequest) bool { return r == other }

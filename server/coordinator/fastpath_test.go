@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/server/lockqueue"
 )
 
-// requireNoRequests checks that neither the queue nor the fast path has kept anything.
+// requireNoRequests checks that no request is left in the lock queue or on the fast path.
 func (b *bench) requireNoRequests() {
 	b.t.Helper()
 	synctest.Wait()
@@ -114,7 +114,7 @@ func TestConcurrentReservationsExcludeEachOther(t *testing.T) {
 	})
 }
 
-// Every transaction steps the queue when it is decided.
+// Every transaction sends an event to the lock queue when it is decided, so that event must not allocate.
 func TestAnUncontendedDecisionAllocatesNothingInTheQueue(t *testing.T) {
 	var l lockWaits
 	l.init(nil)

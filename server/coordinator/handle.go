@@ -69,8 +69,8 @@ func (c *Coordinator) failure(qiao bool, err error) map[string]string {
 	return f.Head()
 }
 
-// refusal is like failure, but also handles a permanent refusal by the state machine or the store. An HTTP client
-// learns that a retry is useless, and a Qiao client gets an error code.
+// refusalHead is like failureHead, but also handles a permanent refusal by the state machine or the store. An HTTP
+// client learns that a retry is useless, and a Qiao client gets an error code.
 func (c *Coordinator) refusal(qiao, http bool, r txn.Reply, err error) map[string]string {
 	switch {
 	case http && (r.Refused != nil || errors.Is(err, storage.ErrUnfit)):
@@ -147,6 +147,7 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 			"this coordinator is shutting down and begins no new transactions; ask another node")}, head)
 		return
 	}
+
 	id := c.ids.next()
 	key := protocol.Truncate(more.BusinessKey, protocol.MaxBusinessKey)
 	var labels storage.Labels
@@ -187,7 +188,7 @@ type beginRequest struct {
 	qiao    bool
 	http    bool
 	checked bool
-	// long is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
+	// longTimeout is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
 	long ext.Millis
 	// lease is set if the client has promised to send keep-alives. See initiators.
 	lease *initiatorLease
@@ -199,6 +200,7 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 	c := b.c
 	c.stats.begins.add(c.cfg.Clock().Sub(b.asked))
 	if taken, ok := errors.AsType[*storage.Claimed](err); ok {
+		// An earlier begin has used the same idempotency key, so reply with the XID of that transaction.
 		b.reply(&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: taken.Earlier.XID},
 			ext.Begin{Idempotency: taken.Earlier.String()}.Head())
 		return
@@ -514,8 +516,8 @@ func (c *Coordinator) holder(qiao bool, held *storage.LockHeld, deadlock string)
 	return conflict.Head()
 }
 
-// holderAndRow is like holder, but always includes a message that names the row. It is used for lock queries, whose
-// response body has no text for that.
+// conflictHeadWithRow is like conflictHead, but always includes a message that names the row. It is used for lock
+// queries, whose response body has no text for that.
 func (c *Coordinator) holderAndRow(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
 	if !qiao {
 		return nil

@@ -16,7 +16,8 @@ import (
 // and the store must write in order.
 func (l *lane) handsOff() bool {
 	f := &l.run.folded
-	return l.c.queue != nil && f.batch.UnlockAll && l.c.locks.some.Load() > 0 && !txn.RollingBack(txn.Status(f.next))
+	return l.c.queue != nil && f.batch.UnlockAll &&
+		l.c.locks.some.Load() > 0 && !txn.RollingBack(txn.Status(f.next))
 }
 
 // submitCommit submits a Batch for which handsOff is true, and lets waiting reservations proceed. It must not read the

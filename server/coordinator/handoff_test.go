@@ -47,7 +47,8 @@ func TestTheNextWriterStartsWhileACommitIsWritten(t *testing.T) {
 	}
 }
 
-// An autocommit statement asks without waiting. If it were refused, it would go to the end of the queue.
+// An autocommit statement registers its branch without waiting. If the coordinator refused it while the previous
+// holder's commit is being written, the writer would go to the end of the queue.
 func TestAWriterKeepsItsTurnUntilTheCommitIsWritten(t *testing.T) {
 	for _, rows := range []string{"t:1", "t:1,2"} {
 		store := &line{Store: memory.New()}
@@ -72,8 +73,8 @@ func TestAWriterKeepsItsTurnUntilTheCommitIsWritten(t *testing.T) {
 	}
 }
 
-// A transaction that others wait for stands behind nobody. If it got its turn at a row whose lock is being written, it
-// would fail at its local commit instead of queueing.
+// A transaction that other transactions wait for may go ahead of the queue. It must still not be granted a row whose
+// lock is being written, because it would then fail at its local commit instead of queueing.
 func TestAReservationWaitsForARegistrationThatIsBeingWritten(t *testing.T) {
 	for _, lost := range []error{nil, storage.ErrUnavailable} {
 		store := &line{Store: memory.New()}

@@ -23,8 +23,8 @@ var (
 	ours = Caller{ClientID: "app:10.0.0.9:5001", ApplicationID: "app", Group: "group", Qiao: true}
 )
 
-// bench is a coordinator with a store and resource managers that the test
-// controls. It lives in a synctest bubble, so its time is the test's.
+// bench is a coordinator with a store and resource managers that the test controls. It runs in a synctest bubble, so it
+// uses the bubble's fake clock.
 type bench struct {
 	t     *testing.T
 	store *gate
@@ -32,15 +32,16 @@ type bench struct {
 	c     *Coordinator
 }
 
-// inBubble runs the test over every kind of store, and with a coordinator that
-// remembers because nobody else changes it.
+// inBubble runs the test with a shared store, as withSharedStore does. It then runs the test with a sole coordinator,
+// which can trust its cached states.
 func inBubble(t *testing.T, cfg Config, test func(t *testing.T, b *bench)) {
 	withOthers(t, cfg, test)
 	cfg.Sole = true
 	inBubbles(t, cfg, test, map[string]bool{"sole": true})
 }
 
-// withOthers is inBubble for a store that others change as well.
+// withSharedStore runs the test with a store that other nodes may change: once with reads that never block, and once
+// with reads that may block.
 func withOthers(t *testing.T, cfg Config, test func(t *testing.T, b *bench)) {
 	inBubbles(t, cfg, test, map[string]bool{"nothing waits": true, "reads wait": false})
 }
@@ -60,7 +61,7 @@ func inBubbles(t *testing.T, cfg Config, test func(t *testing.T, b *bench), near
 	}
 }
 
-// node starts a coordinator over the bench's store.
+// node starts a coordinator that uses the bench's store and resource managers.
 func (b *bench) node(cfg Config) *Coordinator {
 	cfg.Store = b.store
 	cfg.Dispatcher = b.rms
@@ -73,7 +74,7 @@ func (b *bench) node(cfg Config) *Coordinator {
 	return c
 }
 
-// answer is what came back for a request.
+// answer records the reply to a request, and how often a reply was sent.
 type answer struct {
 	mu       sync.Mutex
 	answered protocol.Message
@@ -107,7 +108,7 @@ func (a *answer) times() int {
 	return a.count
 }
 
-// ask hands a request over and lets everything run until nothing moves.
+// ask sends a request, and waits until all goroutines of the bubble are blocked.
 func (b *bench) ask(from Caller, m protocol.Message) *answer { return b.askWith(from, m, nil) }
 
 func (b *bench) askWith(from Caller, m protocol.Message, head map[string]string) *answer {
@@ -116,7 +117,7 @@ func (b *bench) askWith(from Caller, m protocol.Message, head map[string]string)
 	return a
 }
 
-// post hands a request over.
+// post sends a request to c, and returns without waiting.
 func (b *bench) post(c *Coordinator, from Caller, m protocol.Message, head map[string]string) *answer {
 	a := &answer{}
 	handled := c.Handle(from, m, head, a.take)
@@ -155,25 +156,25 @@ func (b *bench) status(xid string) protocol.GlobalStatus {
 	return a.message().(*protocol.GlobalStatusResult).Status
 }
 
-// gate is a store that is near or has to be waited for when it is read, and whose Batches
-// the test holds up or makes fail.
+// gatedStore is a store whose Batches the test can delay or fail. Its readsInline field says whether its reads never
+// block.
 type gate struct {
 	storage.Store
 	near bool
 	mu   sync.Mutex
-	// shut, when not nil, is closed to let held Batches go on.
+	// shut, if not nil, delays all Batches until the channel is closed.
 	shut chan struct{}
-	// before runs ahead of a Batch; its error is the Batch's.
+	// before is called before each Batch. If it returns an error, the Batch fails with that error.
 	before func(b *storage.Batch) error
-	// after runs once, behind the next Batch and before its answer.
+	// after is called once, after the next Batch is applied and before its result is reported.
 	after func(b *storage.Batch)
-	// reading runs ahead of a Load; its error is the Load's.
+	// reading is called before each Load. If it returns an error, the Load fails with that error.
 	reading func() error
 	loads   int
 	// nodes are the coordinators on the store.
 	nodes []storage.Node
 
-	shares, groups bool // it keeps shared locks, and their groups
+	shares, groups bool // whether the store supports shared locks, and lock groups
 }
 
 // Nodes implements storage.Shared.
@@ -196,7 +197,7 @@ func (g *gate) Load(ctx context.Context, xid string) (storage.State, error) {
 	return g.Store.Load(ctx, xid)
 }
 
-// loaded counts the Loads since it was last called.
+// loaded returns the number of Loads since its last call.
 func (g *gate) loaded() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -229,7 +230,7 @@ func (g *gate) apply(b *storage.Batch) error {
 
 func (g *gate) ReadsAtOnce() bool { return g.near }
 
-// Submit refuses at once what it can, as the default store does.
+// Submit returns an error immediately if it can already see that the Batch must be refused, as the default store does.
 func (g *gate) Submit(b *storage.Batch, done func(error)) error {
 	g.mu.Lock()
 	open := g.shut == nil && g.before == nil
@@ -270,7 +271,8 @@ func (g *gate) onLoad(f func() error) {
 	g.reading = f
 }
 
-// managers records the orders; obey, when set, answers each at once.
+// managers simulates the resource managers, and records the phase-two requests that they receive. If respond is set, it
+// is called immediately for each request.
 type managers struct {
 	mu     sync.Mutex
 	orders []*ordered
@@ -299,14 +301,14 @@ func (r *managers) Send(resource, client string, _ txn.Reach, m protocol.Message
 	}
 }
 
-// answerWith sets how each order is answered from now on.
+// answerWith sets the function that responds to all later phase-two requests.
 func (r *managers) answerWith(obey func(o *ordered)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.obey = obey
 }
 
-// taken returns the orders since it was last called.
+// taken returns the phase-two requests that have arrived since its last call.
 func (r *managers) taken() []*ordered {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -315,10 +317,10 @@ func (r *managers) taken() []*ordered {
 	return taken
 }
 
-// done answers the order as carried out.
+// done responds that the phase-two request has succeeded.
 func (o *ordered) done() { o.answer(o.result(protocol.BranchUnknown), nil) }
 
-// result is the answer with the status, BranchUnknown standing for success.
+// result builds the response with the status s. Pass BranchUnknown to get the status for success.
 func (o *ordered) result(s protocol.BranchStatus) protocol.Message {
 	switch m := o.message.(type) {
 	case *protocol.BranchCommit:
@@ -337,7 +339,7 @@ func (o *ordered) result(s protocol.BranchStatus) protocol.Message {
 	return nil
 }
 
-// shortTimes make tests of waiting readable.
+// shortTimes has short timeouts, which make tests of waiting easier to read.
 var shortTimes = Config{
 	AnswerTimeout: 5 * time.Second, CallerTimeout: 3 * time.Second,
 	Machine: txn.Machine{AnswerMillis: 8_000, RetryMillis: 1_000, RetryMaxMillis: 60_000},

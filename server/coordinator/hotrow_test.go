@@ -9,15 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// hotRow is a row of a database with models of the clients that write it, all with default settings. Seata's follow its
-// classes ConnectionProxy, SelectForUpdateExecutor and LockRetryController.
+// hotRow models one database row and the clients that write it, all with default settings. The models of Seata's
+// clients follow its classes ConnectionProxy, SelectForUpdateExecutor and LockRetryController.
 type hotRow struct {
 	b *bench
-	// local is the database's lock, which is granted in the order of arrival.
+	// local is the row's lock in the database, which is granted in the order of arrival.
 	local chan struct{}
 }
 
-// buyer places one order after the other. Its random delays keep events apart, so that a run repeats.
+// buyer places one purchase after another. Its random delays keep events from happening at the same instant, so that a
+// run is reproducible.
 type buyer struct {
 	*hotRow
 	rng *rand.Rand
@@ -121,7 +122,7 @@ func goTransaction(u *buyer) bool {
 	return u.register(ours, holding, ext.Register{RequestKey: u.xid, Wait: ext.MillisOf(100 * time.Millisecond)}) == 0
 }
 
-// team is a number of buyers with the same code.
+// team is a group of buyers that run the same code.
 type team struct {
 	buyers int
 	write  func(*buyer) bool
@@ -131,7 +132,7 @@ type sales struct{ served, failed int }
 
 func (s sales) failures() float64 { return float64(s.failed) / float64(max(s.served+s.failed, 1)) }
 
-// sell runs the teams side by side. A tenth of their orders roll back.
+// sell runs the teams concurrently. A tenth of their purchases roll back.
 func (r *hotRow) sell(duration time.Duration, teams ...team) []sales {
 	r.b.rms.answerWith(func(o *ordered) {
 		if _, undoes := o.message.(*protocol.BranchRollback); undoes {

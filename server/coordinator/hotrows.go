@@ -23,15 +23,15 @@ type hotRows struct {
 	current, previous map[storage.RowKey]*contention
 }
 
-// contention holds the statistics of one row in one period. millis is the total time that requests have waited.
+// contention holds the statistics of one row in one period. waitedMillis is the total time that requests have waited.
 type contention struct {
 	conflicts, millis int64
 	// weight rises with each conflict, and falls whenever another row does not fit into the table. At 0, the row is
 	// evicted.
 	weight int64
 	// counters names the columns that clients suggest declaring as counters, so that writers could share the row (see
-	// ext.Reserve.Counters). It is the current candidate of the majority vote in advise, and lead is that candidate's
-	// count.
+	// ext.Reserve.Counters). It is the current candidate of the majority vote in voteForCounters, and voteLead is that
+	// candidate's count.
 	counters string
 	lead     int64
 	// heldByRead is true if a conflict on this row was with a read lock.
@@ -77,8 +77,8 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	}
 }
 
-// advise records a request's suggestion of counters for a row. Call it after add. Debits and credits of the same row
-// make opposite suggestions, so advise picks the prevailing suggestion with the Boyer-Moore majority vote.
+// voteForCounters records a request's suggestion of counters for a row. Call it after add. Debits and credits of the
+// same row make opposite suggestions, so the prevailing suggestion is picked with the Boyer-Moore majority vote.
 func (h *hotRows) advise(row storage.RowKey, counters string) {
 	switch one := h.current[row]; {
 	case one == nil || counters == "":

@@ -23,7 +23,7 @@ const (
 type ids struct {
 	worker func() int
 	clock  func() time.Time
-	// was is the worker id of the latest id, and counter is its sequence number.
+	// lastWorker is the worker id of the latest id, and counter is its sequence number.
 	was, counter atomic.Int64
 	// reserved is the end of the durably reserved ranges. Every later coordinator starts above it. reserving is true
 	// while a reservation is being written.
@@ -51,7 +51,7 @@ func (g *ids) next() int64 {
 		g.was.Store(worker)
 	}
 	n := g.counter.Add(1)
-	if n%idRange == idRange-1 {
+	if n%idRange == idRange-1 { // The last number of a range is used only to mark the range in the store.
 		n = g.counter.Add(1)
 	}
 	return worker<<storage.SequenceBits | n

@@ -34,8 +34,8 @@ type initiators struct {
 type initiatorLease struct {
 	// renewed is the value of initiators.listened at the last keep-alive.
 	renewed time.Duration
-	// client is the initiator's client id. only is passed as txn.Rollback.Only, so that a restricted client cannot use
-	// a lease to end another application's transaction.
+	// client is the initiator's client id. restrictedTo is passed as txn.Rollback.Only, so that a restricted client
+	// cannot use a lease to end another application's transaction.
 	client, only string
 }
 

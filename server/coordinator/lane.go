@@ -73,7 +73,7 @@ func (f replyFunc) onReply(r txn.Reply, err error) { f(r, err) }
 // waiter is a commit or rollback request that waits for the first round of phase two.
 type waiter struct {
 	from replyHandler
-	// until is the deadline for the reply, in Unix milliseconds.
+	// deadline is the latest time for the reply, in Unix milliseconds.
 	until int64
 	// decided is the transaction's status right after the decision.
 	decided protocol.GlobalStatus
@@ -83,7 +83,7 @@ func (c *Coordinator) shard(x string) *laneShard {
 	return &c.lanes[maphash.String(c.seed, x)%laneShards]
 }
 
-// newLane allocates a lane. It is the New function of the pool c.unused.
+// newLane allocates a lane. It is the New function of c.lanePool.
 func (c *Coordinator) newLane() any {
 	l := &lane{c: c}
 	l.run.applied = l.applied
@@ -96,8 +96,8 @@ func (c *Coordinator) submit(x string, e txn.Event, done func(txn.Reply, error))
 	c.enqueue(x, e, replyFunc(done))
 }
 
-// enqueue adds an event to the lane of the transaction x. If the lane is not already running, enqueue serves it on the
-// calling goroutine until it would have to wait for the store.
+// enqueue adds an event to the transaction's lane. If the lane is not already running, enqueue serves it on the calling
+// goroutine until it would have to wait for the store.
 func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 	s := c.shard(x)
 	s.mu.Lock()
@@ -130,7 +130,7 @@ func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 func (l *lane) pick() {
 	r := &l.run
 	clear(r.calls)
-	r.calls, l.queue = l.queue, r.calls[:0]
+	r.calls, l.queue = l.queue, r.calls[:0] // Swap the slices, so that both are reused.
 	// Treat a known state as possibly stale. The new calls may have arrived after the lane's last Batch. This process
 	// may have stalled since then, while another node changed the transaction.
 	r.remembered = r.state != nil
@@ -180,6 +180,7 @@ func (s *laneShard) whenStopped(x string) <-chan struct{} {
 func (s *laneShard) markIdle(l *lane) {
 	switch {
 	case l.running || l.idle || len(l.waiters) > 0 || l.begun.Load() != nil:
+		// The lane is still needed, or is already idle.
 	case l.run.state == nil:
 		s.drop(l)
 	default:
@@ -235,8 +236,8 @@ func (l *lane) recycle() {
 	l.c.unused.Put(l)
 }
 
-// abandon removes the lane of x after Close, and fails its queued calls and its waiters. No goroutine may be serving
-// that lane. Other lanes may still be running, and Close waits for them.
+// abandon removes the transaction's lane after Close, and fails its queued calls and its waiters. No goroutine may be
+// serving that lane. Other lanes may still be running, and Close waits for them.
 func (s *laneShard) abandon(x string) {
 	s.mu.Lock()
 	l := s.lanes[x]

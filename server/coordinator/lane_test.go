@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// What waits for one transaction while the store is at work shares one Batch.
+// Events that arrive for one transaction while the store is writing are combined into one Batch.
 func TestWaitingEventsShareABatch(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -24,7 +24,7 @@ func TestWaitingEventsShareABatch(t *testing.T) {
 			answers[i] = b.post(b.c, java, &protocol.BranchRegister{
 				XID: xid, ResourceID: "db", LockKey: fmt.Sprintf("t:%d", i)}, nil)
 			if i == 0 {
-				synctest.Wait() // it is at the store; the others have to wait
+				synctest.Wait() // the first registration is at the store, so the others have to wait
 			}
 		}
 		synctest.Wait()
@@ -43,7 +43,7 @@ func TestWaitingEventsShareABatch(t *testing.T) {
 	})
 }
 
-// A row that is locked keeps only the registration that wants it from the Batch.
+// A lock conflict fails only the registration that wants the locked row, not the other requests of the same Batch.
 func TestLockConflictFailsAlone(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		holder := b.begin(time.Minute)
@@ -74,13 +74,13 @@ func TestLockConflictFailsAlone(t *testing.T) {
 	})
 }
 
-// A client that holds local locks must not wait for a holder that rolls back:
-// the rollback may need them.
+// A client that holds locks in its database must not wait for a holder that is rolling back, because the rollback may
+// need these locks.
 func TestLockConflictFailsFastWhileTheHolderRollsBack(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		holder := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "db", "t:7")
-		b.ask(java, rollbackOf(holder)) // nobody answers its order
+		b.ask(java, rollbackOf(holder)) // the phase-two request gets no response
 		for data, want := range map[string]protocol.ExceptionCode{
 			`{"autoCommit":false}`:              protocol.ExceptionLockKeyConflictFailFast,
 			`{"autoCommit":true}`:               protocol.ExceptionLockKeyConflict,
@@ -96,7 +96,7 @@ func TestLockConflictFailsFastWhileTheHolderRollsBack(t *testing.T) {
 	})
 }
 
-// Neither the answer nor an order leaves before the decision is durable.
+// Neither the reply nor a phase-two request is sent before the decision is durable.
 func TestNothingLeavesBeforeItIsDurable(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -112,8 +112,8 @@ func TestNothingLeavesBeforeItIsDurable(t *testing.T) {
 	})
 }
 
-// A decision that could not be stored is answered as unknown, orders nothing,
-// and may be asked for again.
+// If a decision cannot be stored, the reply says that the outcome is unknown, and no phase-two request is sent. The
+// client may repeat its request.
 func TestAFailedDecisionIsNoDecision(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -141,7 +141,7 @@ func TestAFailedDecisionIsNoDecision(t *testing.T) {
 	})
 }
 
-// Who waits for phase two learns the decision, even if the store then fails.
+// A client that waits for phase two learns the decision, even if the store fails afterwards.
 func TestADecisionOutlivesTheStoresFailure(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		for want, decide := range map[protocol.GlobalStatus]func(xid string) protocol.Message{
@@ -170,8 +170,8 @@ func TestADecisionOutlivesTheStoresFailure(t *testing.T) {
 	})
 }
 
-// A store that has sent a Batch again may take what that did itself for another's work. If it then cannot be read, nobody is told
-// that nothing was done.
+// A store that has resent a Batch may mistake the result of its first attempt for another node's change. If the
+// transaction then cannot be loaded, the reply must not claim that nothing was written.
 func TestADecisionThatMayHaveBeenMade(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -189,7 +189,8 @@ func TestADecisionThatMayHaveBeenMade(t *testing.T) {
 	})
 }
 
-// Nor if the store fails when the requests that were decided beside it are decided again.
+// The reply must also not claim that nothing was written if the store fails while the requests of the same Batch are
+// decided again.
 func TestADecisionThatMayHaveBeenMadeBesideAReport(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -212,7 +213,8 @@ func TestADecisionThatMayHaveBeenMadeBesideAReport(t *testing.T) {
 	})
 }
 
-// A store that runs full refuses a registration, not the decision beside it; nor does a text that it cannot keep.
+// If the store refuses a registration, for example because it is full or a text is too long, the decision in the same
+// Batch still succeeds.
 func TestARefusedRegistrationIsAlone(t *testing.T) {
 	for _, refusal := range []error{storage.ErrFull, storage.Unfit("the resource id is too long"), storage.ErrInvalidBatch} {
 		inBubble(t, Config{}, func(t *testing.T, b *bench) {
@@ -237,7 +239,8 @@ func TestARefusedRegistrationIsAlone(t *testing.T) {
 	}
 }
 
-// A Java coordinator on the same tables removes a branch without a new revision. Then what this node remembers contradicts the store.
+// A Java coordinator on the same tables removes a branch without raising the revision. This node's cached state then
+// contradicts the store, and must be loaded again.
 func TestAContradictedStateIsLoadedAgain(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -251,8 +254,8 @@ func TestAContradictedStateIsLoadedAgain(t *testing.T) {
 	})
 }
 
-// Another node may change a transaction between this one's load and its
-// decision: the decision is taken again from what is true now.
+// Another node may change a transaction between this node's load and its write. This node then decides again from the
+// current state.
 func TestAnotherNodeIsFaster(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		other := b.node(Config{Address: "10.0.0.2:8091", WorkerID: 1})
@@ -278,8 +281,8 @@ func TestAnotherNodeIsFaster(t *testing.T) {
 	})
 }
 
-// The store has lost its answer to a registration, and another node went on before it was
-// sent again: the branch that is there is the one that was asked for.
+// The store's response to a registration is lost, and another node changes the transaction before the Batch is resent.
+// The coordinator must recognize the stored branch as the requested branch.
 func TestARegistrationThatMovedTheTransactionItself(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		other := b.node(Config{Address: "10.0.0.2:8091", WorkerID: 1})
@@ -302,7 +305,7 @@ func TestARegistrationThatMovedTheTransactionItself(t *testing.T) {
 	})
 }
 
-// A store that always says that the transaction has moved on is not asked for ever.
+// The coordinator gives up if the store keeps reporting that another node has changed the transaction.
 func TestEndlessMovesEnd(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -314,15 +317,15 @@ func TestEndlessMovesEnd(t *testing.T) {
 	})
 }
 
-// A saga's client may end it while the decision that orders
-// its application waits in the same fold: that order must not leave.
+// A saga's client may end the saga in the same Batch as a decision that would send a phase-two request to its
+// application. That request must not be sent.
 func TestAFoldOrdersOnlyWhatItEndsWith(t *testing.T) {
 	for reported, orders := range map[protocol.GlobalStatus]int{
 		protocol.StatusRollbacked:       0,
-		protocol.StatusCommitted:        1, // comes too late
+		protocol.StatusCommitted:        1, // the report comes too late
 		protocol.StatusCommitRetrying:   1,
-		protocol.StatusRollbackRetrying: 1, // the rollback goes on
-		protocol.StatusBegin:            1, // is refused and changes nothing
+		protocol.StatusRollbackRetrying: 1, // the rollback continues
+		protocol.StatusBegin:            1, // the report is refused and changes nothing
 	} {
 		inBubble(t, Config{}, func(t *testing.T, b *bench) {
 			begun := b.ask(java, &protocol.GlobalBegin{Name: "$Saga_order"}).message().(*protocol.GlobalBeginResult)

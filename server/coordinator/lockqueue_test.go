@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/server/lockqueue"
 )
 
-// withQueue runs a test where the coordinator keeps requests that wait for locks.
+// withQueue runs a test with each kind of coordinator that lets requests wait for locks: a sole coordinator and a
+// leader.
 func withQueue(t *testing.T, test func(t *testing.T, b *bench)) {
 	for name, cfg := range map[string]Config{"sole": {Sole: true}, "leads": {Leads: true}} {
 		inBubbles(t, cfg, test, map[string]bool{name: true})
@@ -23,7 +24,7 @@ func withQueue(t *testing.T, test func(t *testing.T, b *bench)) {
 
 var seconds = map[string]string{protocol.HeadWait: "5000"}
 
-// waitFor asks for rows in a transaction of its own, and is willing to wait.
+// waitFor begins a transaction, and registers a branch that is willing to wait for the rows.
 func (b *bench) waitFor(rows string) (x string, a *answer) {
 	b.t.Helper()
 	x = b.begin(time.Minute)
@@ -64,8 +65,8 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	})
 }
 
-// Requests for single rows that come later do not starve one that needs them all; one whose
-// transaction is waited for does not stand behind it.
+// Later requests for single rows do not starve a request that needs all these rows. But a transaction that the waiting
+// request depends on may go ahead of it.
 func TestOneThatNeedsSeveralRowsIsNotStarved(t *testing.T) {
 	withQueue(t, func(t *testing.T, b *bench) {
 		one := b.begin(time.Minute)
@@ -109,7 +110,8 @@ func TestAWaiterIsAnsweredWhenItsTimeIsUp(t *testing.T) {
 	})
 }
 
-// A caller with local locks is told when the holder begins to roll back, which may need them.
+// A waiting client that holds locks in its database is refused when the holder begins to roll back, because the
+// rollback may need these locks.
 func TestAWaiterWithLocalLocksDoesNotWaitForARollback(t *testing.T) {
 	withQueue(t, func(t *testing.T, b *bench) {
 		holder := b.begin(time.Minute)
@@ -119,7 +121,7 @@ func TestAWaiterWithLocalLocksDoesNotWaitForARollback(t *testing.T) {
 		query := b.askWith(ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: "t:1", ApplicationData: `{"autoCommit":false}`}, seconds)
 		_, without := b.waitFor("t:1")
 		require.Zero(t, a.times()+query.times())
-		b.ask(ours, rollbackOf(holder)) // nobody answers its order
+		b.ask(ours, rollbackOf(holder)) // the phase-two request gets no response
 		require.Equal(t, 1, a.times())
 		require.Equal(t, protocol.ExceptionLockKeyConflictFailFast, a.code())
 		require.Equal(t, 1, query.times(), "a SELECT … FOR UPDATE has locked its rows as well")
@@ -173,7 +175,7 @@ func TestAClosedCoordinatorAnswersItsWaiters(t *testing.T) {
 	})
 }
 
-// With other nodes on the store, the caller asks again.
+// On a shared store, a registration does not wait in the coordinator. It is refused, and the client retries.
 func TestWhereOthersReleaseLocksNobodyIsKept(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		b.register(b.begin(time.Minute), protocol.TypeAT, "db", "t:1")

@@ -26,8 +26,8 @@ type lockRequest struct {
 	// goroutine that runs the try may access it.
 	queued bool
 	fast   fastState
-	// counters is a reservation's ext.Reserve.Counters, for the report of hot rows. waited is set if a reservation had
-	// to wait, before it is granted.
+	// counters is a reservation's ext.Reserve.Counters, for the report of hot rows. waited is set before a reservation
+	// is granted, if it had to wait.
 	counters string
 	waited   bool
 	// heldByRead is the last row on which the request has met a read lock. It is guarded by lockWaits.mu.
@@ -51,6 +51,7 @@ func requestOf(w *lockqueue.Waiter) *lockRequest { return w.Request.(*lockReques
 // node's knowledge.
 func (c *Coordinator) sharesStore() bool { return !c.cfg.Sole && !c.cfg.Leads }
 
+// baseLockRequest returns a lockRequest with only the fields that all kinds of requests have in common.
 func (c *Coordinator) requestFor(resource, lockKey string, reply Replier) lockRequest {
 	return lockRequest{Waiter: lockqueue.Waiter{Aliases: c.aliases(resource)}, c: c, resource: resource, lockKey: lockKey, reply: reply}
 }
@@ -90,7 +91,7 @@ func (r *lockRequest) waitFor(millis int64) {
 }
 
 // start begins to process the request. It tries the request immediately, unless it must queue behind earlier requests
-// for the same rows. If always is true, the request is entered in the fast path or the lock queue even if no other
+// for the same rows. If alwaysTrack is true, the request is entered in the fast path or the lock queue even if no other
 // request wants its rows, so that they are not granted to another transaction during the try. See lockqueue.Arrive.
 func (r *lockRequest) start(always bool) {
 	l := &r.c.locks

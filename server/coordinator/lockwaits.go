@@ -17,8 +17,8 @@ import (
 // never take this mutex. See server/lockqueue/DESIGN.md.
 type lockWaits struct {
 	c *Coordinator
-	// some and refused mirror the queue's Len and Refusals, so that they can be read without the mutex. Most of the
-	// time both are 0.
+	// queueLen and refusalCount mirror the queue's Len and Refusals, so that they can be read without the mutex. Most
+	// of the time both are 0.
 	some, refused atomic.Int64
 	// reservedAt is the time of this node's last reservation, in Unix milliseconds. It is reset to 0 after reservingFor
 	// without a reservation.
@@ -84,7 +84,9 @@ func (l *lockWaits) makeWay(w *lockqueue.Waiter) {
 	if w.Kind == lockqueue.Placeholder {
 		// Act as if there were a reservation. Otherwise registrations that do not wait would bypass the queue.
 		l.reservedAt.Store(w.Since)
-	} else if w.Rows == nil { // The request went directly to the store, so its rows are not parsed yet. The store has accepted the key, so parsing cannot fail.
+	} else if w.Rows == nil {
+		// The request went directly to the store, so its rows are not parsed yet. The store has accepted the key, so
+		// parsing cannot fail.
 		w.Rows, _ = requestOf(w).rowKeys()
 	}
 	l.promoteOwners(w.Rows, 1)
@@ -117,6 +119,7 @@ func (l *lockWaits) countRefusal(w *lockqueue.Waiter, held *storage.LockHeld) {
 	}
 }
 
+// carryOut executes an effect that must run without l.mu: a wake-up, a try or a reply.
 func (l *lockWaits) carryOut(e *lockqueue.Effect) {
 	switch w := e.Waiter; e.Action {
 	case lockqueue.Wake:
@@ -152,7 +155,7 @@ func (l *lockWaits) tryPlaceholder(w *lockqueue.Waiter) {
 // reserving reports whether this node has received a reservation recently. The fast path is used only then.
 func (l *lockWaits) reserving() bool { return l.reservedAt.Load() != 0 }
 
-// released ends the reservations of the transaction x, and wakes the requests that wait for it. Call it when the
+// released ends the reservations of a transaction, and wakes the requests that wait for it. Call it when the
 // transaction is decided, and whenever it releases locks.
 func (l *lockWaits) released(x string) {
 	if l.reserving() {
@@ -163,8 +166,8 @@ func (l *lockWaits) released(x string) {
 	}
 }
 
-// releaseHolder ends the reservations of one local transaction, named holder, in the global transaction x. x is empty
-// outside a global transaction.
+// releaseHolder ends the reservations of one local transaction, named holder, in the global transaction xid. Outside a
+// global transaction, xid is empty.
 func (l *lockWaits) releaseHolder(x, holder string) {
 	if holder == "" {
 		return

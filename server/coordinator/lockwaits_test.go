@@ -14,16 +14,16 @@ import (
 	"github.com/qiao-tx/qiao/server/lockqueue"
 )
 
-// wants asks for a row, as a client that repeats its request, and returns the code of the
-// refusal.
+// tryRegister registers a branch for a row, as a client that retries instead of waiting does. It returns the exception
+// code of the reply, which is 0 after a success.
 func (b *bench) wants(from Caller, x, resource, row string, head map[string]string) (protocol.ExceptionCode, *answer) {
 	b.t.Helper()
 	a := b.askWith(from, &protocol.BranchRegister{XID: x, ResourceID: resource, LockKey: row}, head)
 	return a.message().(*protocol.BranchRegisterResult).Exception, a
 }
 
-// Transactions that each hold a row and want the next one's: the last to ask is told, by a
-// code that every client understands, and the others go on when it has rolled back.
+// Each transaction holds a row and wants the row of the next transaction. The request that closes the cycle is refused
+// with a code that every client understands. The other transactions continue when its transaction has rolled back.
 func TestADeadlockIsToldToTheOneThatClosesIt(t *testing.T) {
 	for _, n := range []int{2, 3, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -35,7 +35,7 @@ func TestADeadlockIsToldToTheOneThatClosesIt(t *testing.T) {
 					b.register(xids[i], protocol.TypeAT, fmt.Sprint("db", i), "t:1")
 				}
 				next := func(i int) string { return fmt.Sprint("db", (i+1)%n) }
-				for range 3 { // they ask again and again
+				for range 3 { // the clients keep retrying
 					for i, x := range xids[:n-1] {
 						code, a := b.wants(ours, x, next(i), "t:1", nil)
 						require.Equal(t, protocol.ExceptionLockKeyConflict, code)
@@ -61,7 +61,7 @@ func TestADeadlockIsToldToTheOneThatClosesIt(t *testing.T) {
 	}
 }
 
-// A lock query, as of SELECT … FOR UPDATE, is a wait as well.
+// A lock query, as for SELECT … FOR UPDATE, also counts as a wait in deadlock detection.
 func TestADeadlockOfLockQueries(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		one := b.begin(time.Minute)
@@ -82,7 +82,7 @@ func TestADeadlockOfLockQueries(t *testing.T) {
 	})
 }
 
-// A transaction that waits no longer is in no deadlock, whatever ended its wait.
+// A transaction that no longer waits is not part of a deadlock, regardless of how its wait ended.
 func TestAWaitThatIsOverMakesNoDeadlock(t *testing.T) {
 	for name, c := range map[string]struct {
 		head  map[string]string
@@ -114,7 +114,7 @@ func TestAWaitThatIsOverMakesNoDeadlock(t *testing.T) {
 	}
 }
 
-// A transaction that was decided while it waited is no link between others.
+// A transaction that was decided while it waited does not connect other transactions to a cycle.
 func TestADecidedTransactionIsInNoDeadlock(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		var xids []string
@@ -124,13 +124,14 @@ func TestADecidedTransactionIsInNoDeadlock(t *testing.T) {
 		}
 		b.wants(ours, xids[0], "db", "t:1", nil)
 		b.wants(ours, xids[1], "db", "t:2", nil)
-		b.ask(ours, rollbackOf(xids[1])) // it keeps its locks: nobody answers its order
+		b.ask(ours, rollbackOf(xids[1])) // it keeps its locks, because the phase-two request gets no response
 		code, _ := b.wants(ours, xids[2], "db", "t:0", nil)
 		require.Equal(t, protocol.ExceptionLockKeyConflict, code)
 	})
 }
 
-// A confirm of TCC may want the row of a transaction that has waited for one of its own.
+// The TCC confirm of a committed transaction may want a row of another transaction that has waited for the committed
+// transaction. That is not a deadlock.
 func TestACommittedTransactionIsInNoDeadlock(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		one := b.begin(time.Minute)
@@ -139,14 +140,14 @@ func TestACommittedTransactionIsInNoDeadlock(t *testing.T) {
 		b.register(one, protocol.TypeTCC, "pay", "")
 		b.register(other, protocol.TypeAT, "db", "t:2")
 		b.wants(ours, other, "db", "t:1", nil)
-		b.ask(ours, commitOf(one)) // nobody answers the order of the TCC branch
+		b.ask(ours, commitOf(one)) // the phase-two request of the TCC branch gets no response
 		a := b.ask(ours, &protocol.GlobalLockQuery{XID: one, ResourceID: "db", LockKey: "t:2"})
 		require.Equal(t, other, a.head()[protocol.HeadHolder])
 		require.NotContains(t, a.head(), protocol.HeadDeadlock)
 	})
 }
 
-// Whoever rolls back a transaction hears which lock another service did not get for it.
+// The reply to a rollback names the lock that was refused to another service of the same transaction.
 func TestARollbackTellsOfARefusedLock(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.rms.answerWith((*ordered).done)
@@ -160,7 +161,7 @@ func TestARollbackTellsOfARefusedLock(t *testing.T) {
 		require.Equal(t, holder, head[protocol.HeadHolder])
 		require.Contains(t, head[protocol.HeadConflict], "row t:1 of db is locked by global transaction "+holder)
 
-		later := b.begin(time.Minute) // gets its lock in the end, and fails for another reason
+		later := b.begin(time.Minute) // this transaction finally gets its lock, and fails for another reason
 		b.wants(ours, later, "db", "t:1", nil)
 		b.register(later, protocol.TypeAT, "db", "t:3")
 		require.NotContains(t, b.ask(ours, rollbackOf(later)).head(), protocol.HeadConflict)

@@ -9,13 +9,14 @@ import (
 // Alarm rate-limits the log messages about a lasting condition: the first is allowed at once, later ones at growing
 // intervals. A condition that flaps is not logged more often.
 type Alarm struct {
-	// on is set from a logged warning until End.
-	on     bool
+	// active is set from a logged warning until End.
+	on bool
+	// nextAllowed is the earliest time for the next warning.
 	next   time.Time
 	logged int
 }
 
-// The interval between warnings starts at firstPause, and doubles up to lastPause.
+// The interval between warnings starts at minAlarmInterval, and doubles up to maxAlarmInterval.
 const (
 	firstPause = 10 * time.Second
 	lastPause  = time.Hour

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// operate has a person act, and returns the outcome.
+// operate performs an operator's action, and returns the outcome.
 func (b *bench) operate(x string, a operator.Action) error {
 	b.t.Helper()
 	if a.Reason == "" {
@@ -37,7 +37,7 @@ func (b *bench) operate(x string, a operator.Action) error {
 	}
 }
 
-// requireRefused checks the code of a refusal, and that it says what to do.
+// requireRefused checks that err is a refusal with the given code, and that it includes a remedy.
 func requireRefused(t *testing.T, code string, err error) *operator.Error {
 	t.Helper()
 	var e *operator.Error
@@ -47,7 +47,7 @@ func requireRefused(t *testing.T, code string, err error) *operator.Error {
 	return e
 }
 
-// dirty answers that a branch cannot be rolled back.
+// respondDirtyRollback responds that the branch cannot be rolled back, because its rows were changed.
 func dirty(o *ordered) {
 	m := o.result(protocol.BranchPhaseTwoRollbackFailedUnretryable).(*protocol.BranchRollbackResult)
 	m.Message = "row 7 was changed\nrow 8 was changed"
@@ -60,8 +60,8 @@ func (b *bench) load(x string) storage.State {
 	return s
 }
 
-// A rollback met the rows of somebody else: the transaction waits for a person, who deletes the
-// undo record; then it ends, and its locks are free.
+// A rollback finds rows that another writer has changed, so the transaction waits for an operator. After the operator
+// has deleted the undo record, the transaction ends and its locks are released.
 func TestAnOperatorResolvesADirtyRollback(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
@@ -98,7 +98,8 @@ func TestAnOperatorResolvesADirtyRollback(t *testing.T) {
 	})
 }
 
-// No service can vouch for a database that has been replaced, but an operator can.
+// If a branch's database has been replaced, no service can confirm that the branch is repaired. An operator can still
+// resolve the branch.
 func TestAnOperatorResolvesABranchWhoseDatabaseIsGone(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
@@ -119,7 +120,7 @@ func TestAnOperatorResolvesABranchWhoseDatabaseIsGone(t *testing.T) {
 	})
 }
 
-// Retries end and go on as a person wants.
+// An operator can stop the retries of phase two, and resume them.
 func TestAnOperatorStopsAndResumesRetries(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
@@ -146,10 +147,11 @@ func TestAnOperatorStopsAndResumesRetries(t *testing.T) {
 	})
 }
 
-// When a client hears how its transaction stands, or a person that an action is done, the lists that people see say so too.
+// The diagnostics are already up to date when a client learns the status of its transaction, or an operator learns that
+// an action is done.
 func TestAnAnswerComesAfterWhatPeopleSee(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
-		var seen Trouble // when the latest answer came
+		var seen Trouble // the diagnostics at the time of the latest reply
 		look := func(protocol.Message, map[string]string) { seen = b.c.Trouble() }
 		act := func(x string, kind operator.Kind) {
 			b.c.Act(x, operator.Action{Kind: kind, Reason: "it hangs"}, "127.0.0.1:999", func(err error) {
@@ -178,7 +180,8 @@ func TestAnAnswerComesAfterWhatPeopleSee(t *testing.T) {
 	})
 }
 
-// The answer to an action leaves while its lane still runs, which is no call in flight.
+// The reply to an action is sent while the lane is still running. Examine must not report that lane as a call in
+// flight.
 func TestNoCallIsInFlightAfterTheAnswerToARetry(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
@@ -195,8 +198,8 @@ func TestNoCallIsInFlightAfterTheAnswerToARetry(t *testing.T) {
 	})
 }
 
-// An undecided transaction can be rolled back, and not be committed; a commit that comes
-// later is told.
+// An operator can roll back an undecided transaction, but cannot commit it. A later commit request learns of the
+// rollback.
 func TestAnOperatorRollsBack(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Hour)
@@ -222,7 +225,7 @@ func TestOperatorsWishesAreChecked(t *testing.T) {
 	})
 }
 
-// A service that does not answer leaves open whether the branch is put right.
+// If the service does not respond to a Resolve action, it remains unknown whether the branch is repaired.
 func TestAResolutionWithoutAnAnswer(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
@@ -238,8 +241,8 @@ func TestAResolutionWithoutAnAnswer(t *testing.T) {
 	})
 }
 
-// A person who wants to resolve a branch whose service is away, or cannot reach its database, is
-// not told to delete the undo record: the transaction's change would stay.
+// An operator tries to resolve a branch whose service is down, or cannot reach its database. The remedy must not advise
+// deleting the undo record, because the transaction's change would then never be undone.
 func TestAResolutionThatNeedsTheService(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		refusal := func(row string) string {
@@ -265,7 +268,7 @@ func TestAResolutionThatNeedsTheService(t *testing.T) {
 	})
 }
 
-// abandoned is a Dispatcher to which no service is connected.
+// disconnectedDispatcher is a Dispatcher to which no service is connected.
 type abandoned struct{ Dispatcher }
 
 func (abandoned) Serves(string, string, txn.Reach) bool { return false }

@@ -20,12 +20,12 @@ type parked struct {
 	mu    sync.Mutex
 	xids  map[string]parkedTransaction
 	alarm Alarm
-	// checked is when the entries were last compared with the store. Another node may have resolved them since.
+	// lastCheck is when the entries were last compared with the store. Another node may have resolved them since.
 	checked time.Time
 	// nodes is the last known list of the nodes on a shared store. While a node is alive, it reports the transactions
 	// that it has parked.
 	nodes []storage.Node
-	// inheriting is true while inherit is scanning the store.
+	// scanning is true while adoptParked is scanning the store.
 	inheriting bool
 }
 

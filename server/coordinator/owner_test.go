@@ -9,13 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// An application that may decide only its own transactions takes part in others, and changes
-// nothing when it tries to decide them.
+// An application that may decide only its own transactions can take part in the transactions of other applications. Its
+// attempts to decide them change nothing.
 func TestOthersTransactionsAreNotItsToDecide(t *testing.T) {
 	const why = "the application billing may decide only transactions that it has begun"
 	billing := Caller{ClientID: "billing:10.0.0.9:5002", ApplicationID: "billing", Group: "group", OwnOnly: true}
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
-		x := b.begin(time.Minute) // of the application app
+		x := b.begin(time.Minute) // begun by the application "app"
 		joined := b.ask(billing, &protocol.BranchRegister{XID: x, Type: protocol.TypeTCC, ResourceID: "pay"}).message().(*protocol.BranchRegisterResult)
 		require.Equal(t, protocol.ResultSuccess, joined.Code, joined.Message)
 

@@ -21,8 +21,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// The caller of a commit with synchronous branches waits for the first round;
-// who asks meanwhile is told how it stands.
+// A commit request for a transaction with synchronous branches waits for the first round. A repeated request in the
+// meantime gets the current status.
 func TestCallersWaitForTheFirstRound(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -44,7 +44,7 @@ func TestCallersWaitForTheFirstRound(t *testing.T) {
 	})
 }
 
-// A rollback that stops for an operator settles its caller, with the truth.
+// If a rollback fails and waits for an operator, the waiting client gets a reply with that status.
 func TestDirtyUndoSettlesTheCaller(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -61,8 +61,8 @@ func TestDirtyUndoSettlesTheCaller(t *testing.T) {
 	})
 }
 
-// Two servers give the same order, and the other one ends the transaction. The caller waits neither for its time-out nor for the answer
-// to an order that its own server has repeated.
+// Two nodes send the same phase-two request, and the other node ends the transaction. The client waits neither for its
+// timeout nor for the response to a request that its own node has repeated.
 func TestCallerHearsOfAnEndAtAnotherServer(t *testing.T) {
 	for outcome, want := range map[protocol.BranchStatus]protocol.GlobalStatus{
 		protocol.BranchPhaseTwoRollbacked:                protocol.StatusRollbacked,
@@ -92,8 +92,9 @@ func TestCallerHearsOfAnEndAtAnotherServer(t *testing.T) {
 	}
 }
 
-// Two servers give the same order, and the one that has the answer first goes on to the next branch. The caller hears that the rollback
-// goes on if that is the other server, and how it has ended if it is its own.
+// Two nodes send the same phase-two request, and the node that gets the response first continues with the next branch.
+// If that is another node, the client learns that the rollback is in progress. If it is the client's own node, the
+// client learns the final outcome.
 func TestCallerWaitsWhileItsOwnServerGivesOrders(t *testing.T) {
 	rollBackTwice := func(t *testing.T, b *bench, second *Coordinator) (a *answer, xid string) {
 		xid = b.begin(time.Minute)
@@ -134,7 +135,7 @@ func TestCallerWaitsWhileItsOwnServerGivesOrders(t *testing.T) {
 	})
 }
 
-// A round that takes too long: the caller is told that it goes on, once.
+// If the first round takes too long, the client gets exactly one reply, which says that phase two is in progress.
 func TestCallerIsNotKeptForEver(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -157,7 +158,7 @@ func TestCallerIsNotKeptForEver(t *testing.T) {
 	})
 }
 
-// A store that does not tell how a transaction stands keeps nobody else from the end of their time.
+// A blocked read of one transaction's status does not keep other transactions from timing out.
 func TestTheDueLoopDoesNotWaitForAnswers(t *testing.T) {
 	inBubbles(t, shortTimes, func(t *testing.T, b *bench) {
 		kept := b.begin(time.Minute)
@@ -177,7 +178,7 @@ func TestTheDueLoopDoesNotWaitForAnswers(t *testing.T) {
 	}, map[string]bool{"reads wait": false})
 }
 
-// An undecided transaction is rolled back when its time is up, without anybody.
+// An undecided transaction is rolled back at its timeout, without any request from a client.
 func TestTimeOutRollsBack(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.rms.answerWith((*ordered).done)
@@ -193,8 +194,8 @@ func TestTimeOutRollsBack(t *testing.T) {
 	})
 }
 
-// An order that is not answered is given again, after growing waits; a resource
-// manager that comes back gets it at once.
+// A phase-two request without a response is repeated with a growing backoff. A resource manager that reconnects gets
+// the request immediately.
 func TestUnansweredOrdersAreRepeated(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("no channel")) })
@@ -221,7 +222,7 @@ func TestUnansweredOrdersAreRepeated(t *testing.T) {
 	})
 }
 
-// A service that starts another process while a confirm is under way does not get it a second time.
+// If a service starts another process while a confirm is in flight, the confirm is not sent a second time.
 func TestAnOrderUnderWayIsNotRepeatedForAnotherProcess(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("no channel")) })
@@ -230,7 +231,7 @@ func TestAnOrderUnderWayIsNotRepeatedForAnotherProcess(t *testing.T) {
 		b.ask(java, commitOf(xid))
 		b.rms.answerWith(nil)
 		b.rms.taken()
-		time.Sleep(1200 * time.Millisecond) // it is tried again after 1 s
+		time.Sleep(1200 * time.Millisecond) // the request is retried after 1 s
 		synctest.Wait()
 		again := b.rms.taken()
 		require.Len(t, again, 1)
@@ -247,7 +248,7 @@ func TestAnOrderUnderWayIsNotRepeatedForAnotherProcess(t *testing.T) {
 	})
 }
 
-// A node that starts gives again the orders that it, or another, had given.
+// After a restart, a node repeats the phase-two requests that were in flight.
 func TestRestartResumesPhaseTwo(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -269,8 +270,8 @@ func TestRestartResumesPhaseTwo(t *testing.T) {
 	})
 }
 
-// A resource manager has a bounded number of orders to answer; one that does
-// not answer delays nobody else (I12).
+// The number of phase-two requests in flight to a resource manager is bounded. A resource manager that does not respond
+// delays no other transactions (I12).
 func TestASlowResourceManagerDelaysOnlyItself(t *testing.T) {
 	cfg := shortTimes
 	cfg.OrdersInFlight, cfg.OrdersQueued = 2, 3
@@ -310,8 +311,8 @@ func TestASlowResourceManagerDelaysOnlyItself(t *testing.T) {
 	})
 }
 
-// An order that waited too long for a place is not sent: the due-loop has given
-// it again, or is about to.
+// A phase-two request that has waited too long for a slot is not sent, because the due-loop has already repeated it or
+// soon will.
 func TestOrdersExpireInTheQueue(t *testing.T) {
 	cfg := shortTimes
 	cfg.OrdersInFlight, cfg.OrdersQueued = 1, 10
@@ -336,7 +337,7 @@ func TestOrdersExpireInTheQueue(t *testing.T) {
 	})
 }
 
-// What is not the answer to the order counts as none, and says why.
+// A message that is not the response to the phase-two request counts as no response, and the result has the reason.
 func TestJudge(t *testing.T) {
 	order := &txn.Order{BranchCommit: protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "x:1:2", BranchID: 3}}}
 	outcome := func(xid string, id int64, s protocol.BranchStatus) protocol.BranchOutcome {
@@ -367,8 +368,8 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// What is prepared under XA can be ended later, whatever its client says: Java's that it never can if it does not have the resource,
-// seata-go's if its database does not answer.
+// A prepared XA branch can always be completed later, even if its client reports a permanent failure. Java's client
+// reports that if it lacks the resource, and seata-go if its database does not respond.
 func TestABranchOfXAIsNeverGivenUp(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		for decide, never := range map[protocol.Message]protocol.BranchStatus{
@@ -395,7 +396,7 @@ func xidOf(m protocol.Message) string {
 	return m.(*protocol.GlobalRollback).XID
 }
 
-// The answers of one round share a Batch, once all of them are there.
+// The responses of one round are recorded in one Batch, after all of them have arrived.
 func TestAnswersOfARoundShareABatch(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -416,7 +417,7 @@ func TestAnswersOfARoundShareABatch(t *testing.T) {
 	})
 }
 
-// A store that hangs does not pile up Ticks of the transactions that are due.
+// While the store hangs, Ticks for a transaction that is due do not pile up.
 func TestDueTransactionsAreTickedOnce(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Second)
@@ -432,8 +433,8 @@ func TestDueTransactionsAreTickedOnce(t *testing.T) {
 	})
 }
 
-// Orders that a node lets out long after it decided them may contradict what
-// was decided since. They are withheld: the due-loop gives them again.
+// Phase-two requests that a node sends long after deciding them may contradict later decisions. So the node withholds
+// them, and the due-loop sends them again.
 func TestOrdersAreWithheldAfterAStandstill(t *testing.T) {
 	cfg := shortTimes
 	cfg.PollEvery = 10 * time.Second
@@ -461,7 +462,7 @@ func TestOrdersAreWithheldAfterAStandstill(t *testing.T) {
 	})
 }
 
-// A caller who has waited long enough takes nobody else along.
+// When one client has waited too long and gets its reply, other clients of the same transaction keep waiting.
 func TestOnlyOverdueCallersAreAnswered(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -486,8 +487,8 @@ func TestOnlyOverdueCallersAreAnswered(t *testing.T) {
 	})
 }
 
-// The end of a leadership is no trouble: the store tells of it. A store that fails
-// otherwise is.
+// The coordinator does not log the loss of leadership as a failure, because the store reports it. Other failures of the
+// store are logged.
 func TestWhatTheLogIsToldOfTheStore(t *testing.T) {
 	for _, test := range []struct {
 		err  error
@@ -506,7 +507,8 @@ func TestWhatTheLogIsToldOfTheStore(t *testing.T) {
 	}
 }
 
-// The time for the next attempt may come together with an answer: then nobody is told to do again what is done.
+// A Tick for a retry may be decided in the same Batch as a response. The branch that has just finished must then get no
+// further phase-two request.
 func TestWhatIsDoneGetsNoOrder(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -517,7 +519,7 @@ func TestWhatIsDoneGetsNoOrder(t *testing.T) {
 			order := b.rms.taken()[0]
 			b.store.close()
 			b.post(b.c, java, &protocol.BranchReport{XID: xid, BranchID: last, Status: protocol.BranchRegistered}, nil)
-			synctest.Wait() // what comes now is decided together
+			synctest.Wait() // the next events are decided in one Batch
 			b.c.tick(xid, true)
 			order.done()
 			b.store.open()

@@ -16,7 +16,8 @@ func TestPollersShareAHotRow(t *testing.T) {
 	for name, c := range map[string]struct {
 		ours, java  team
 		sharedStore bool
-		// javaFails is the share of Java's orders that may fail. Plain @Transactional loses 0.6 alone.
+		// javaFails is the fraction of Java's purchases that may fail. With plain @Transactional, 0.6 of them fail even
+		// without Go clients.
 		javaFails float64
 	}{
 		"autocommit":               {ours: team{8, goAutocommit}, java: team{8, javaAutocommit}},
@@ -56,7 +57,8 @@ func TestPollersAloneStayOutOfTheQueue(t *testing.T) {
 	})
 }
 
-// Not every client that keeps its row in the database says so.
+// A client may keep its row locked in the database without saying so. So every poller may eventually go ahead of an
+// unused reservation.
 func TestPollersPassAnUnusedReservation(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.queueFor("t:1")

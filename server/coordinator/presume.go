@@ -31,8 +31,8 @@ func (l *lane) presume() bool {
 	return l.outcome(nil)
 }
 
-// beginEnded is the store's callback for a begin that presume has queued. It ignores the error: if the begin was lost,
-// the transaction's next request finds that out from the store.
+// onBeginWritten is the store's callback for a begin that acknowledgeBeginEarly has queued. It ignores the error: if
+// the begin was lost, the transaction's next request finds that out from the store.
 func (l *lane) beginEnded(error) {
 	s := l.shard
 	s.mu.Lock()

@@ -13,12 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// line is a store that writes in order, when the test lets it.
+// orderedTestStore is a store that writes Batches in order, and only when the test calls write.
 type line struct {
 	*memory.Store
 	behind  bool
 	waiting []func(lost error)
-	// queued counts the Batches that nobody waits for.
+	// queued counts the Batches that no client waits for.
 	queued int
 }
 
@@ -42,7 +42,7 @@ func (l *line) Enqueue(b *storage.Batch, done func(error)) error {
 	return l.Submit(b, done)
 }
 
-// write has all that waits written, or lost.
+// write completes all waiting Batches. If lost is not nil, they are lost with that error instead of being written.
 func (l *line) write(lost error) {
 	for len(l.waiting) > 0 {
 		next := l.waiting[0]
@@ -51,7 +51,8 @@ func (l *line) write(lost error) {
 	}
 }
 
-// inOrder is a coordinator over a line that has reserved ids, with a clock that stands still. Nothing in it runs by itself.
+// newOrderedBench returns a bench whose coordinator uses the store, and has already reserved a range of ids. Its clock
+// stands still, and it runs no background loops.
 func inOrder(t *testing.T, store *line) *bench {
 	c, err := New(t.Context(), Config{
 		Store: store, Dispatcher: &managers{}, Address: "10.0.0.1:8091", Sole: true, Clock: func() time.Time { return time.UnixMilli(1_800_000_000_000) },
@@ -86,7 +87,7 @@ func (b *bench) statusNow(x string) protocol.GlobalStatus {
 	return b.now(&protocol.GlobalStatusRequest{Global: protocol.Global{XID: x}}).(*protocol.GlobalStatusResult).Status
 }
 
-// A begin is answered at once, and written before what follows it.
+// A begin gets its reply immediately, and is written before the transaction's later requests.
 func TestABeginIsNotWaitedFor(t *testing.T) {
 	store := &line{Store: memory.New()}
 	b := inOrder(t, store)
@@ -102,7 +103,7 @@ func TestABeginIsNotWaitedFor(t *testing.T) {
 	require.EqualValues(t, 2, state.Revision)
 }
 
-// A begin that was lost is as if it had never been: nothing that follows it is written.
+// If a begin is lost, the transaction does not exist, and none of its later requests is written.
 func TestALostBegin(t *testing.T) {
 	store := &line{Store: memory.New()}
 	b := inOrder(t, store)
@@ -117,7 +118,9 @@ func TestALostBegin(t *testing.T) {
 	require.Equal(t, protocol.StatusFinished, b.statusNow(x))
 }
 
-// When a commit is answered nobody waits for the rest. Others wait for the locks of a rollback, and a caller for the end of a TCC transaction.
+// After the reply to an AT commit, no client waits for the end of the transaction, so that Batch is only queued. Other
+// Batches are written immediately: transactions wait for the locks of a rollback, and the client waits for the end of a
+// TCC transaction.
 func TestTheEndOfACommitIsNotWaitedFor(t *testing.T) {
 	store := &line{Store: memory.New()}
 	b := inOrder(t, store)
@@ -149,7 +152,8 @@ func TestTheEndOfACommitIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// A saga has something to lose from its begin on, and a log that is behind takes no begin that nobody waits for.
+// A begin waits for the store in two cases. A saga has something to lose as soon as it begins, and a log that has
+// fallen behind accepts no queued begins.
 func TestBeginsThatAreWaitedFor(t *testing.T) {
 	store := &line{Store: memory.New()}
 	b := inOrder(t, store)
@@ -161,7 +165,7 @@ func TestBeginsThatAreWaitedFor(t *testing.T) {
 	require.Equal(t, 2, saga.times()+other.times())
 }
 
-// An id that left the node is not given again, although nothing was stored under it and the clock was set back.
+// An id that a client has received is never used again, even if nothing was stored under it and the clock was set back.
 func TestIDsOfLostBegins(t *testing.T) {
 	store := &line{Store: memory.New()}
 	given := map[string]bool{}
@@ -176,7 +180,7 @@ func TestIDsOfLostBegins(t *testing.T) {
 	}
 }
 
-// The marks of reserved ranges are no ids.
+// The numbers that mark the reserved ranges are never used as ids.
 func TestIDsLeaveOutTheMarks(t *testing.T) {
 	g := newIDs(func() int { return 3 }, at(time.UnixMilli(0)), 5*idRange-3)
 	require.Equal(t, []int64{3<<storage.SequenceBits | 5*idRange - 2, 3<<storage.SequenceBits | 5*idRange}, []int64{g.next(), g.next()})

@@ -50,8 +50,8 @@ func (q *phaseTwoQueues) init(cfg Config) {
 	q.queues = make(map[queueKey]*orderQueue)
 }
 
-// send sends a phase-two request immediately if a slot is free, and otherwise queues it. r.end is called exactly once,
-// with the response or an error.
+// send sends a phase-two request immediately if a slot is free, and otherwise queues it. r.onResponse is called exactly
+// once, with the response or an error.
 func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 	key := queueKey{o.ResourceID, o.ClientID}
 	q.mu.Lock()

@@ -252,7 +252,7 @@ func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
 	return c.reads.MayHaveRead(transaction, m.LockKey)
 }
 
-// noteWriter records that the transaction x, or a writer outside a global transaction, may have changed the rows of
+// noteWriter records that a transaction, or a writer outside a global transaction, may have changed the rows of
 // lockKey. It must be called before the rows are released.
 func (c *Coordinator) noteWriter(x, lockKey string) {
 	writer := sequenceOf(x)

@@ -36,6 +36,7 @@ func (c *Coordinator) reserve(from Caller, m *protocol.GlobalLockQuery, head map
 	c.locks.reservedAt.Store(c.nowMillis())
 	switch {
 	case !c.sharesStore() || c.cfg.Arbiter == nil:
+		// There is no other node to forward to.
 	case !ext.IsForwarded(head):
 		if c.reserveAtArbiter(from, m, head, reply) {
 			return
@@ -153,7 +154,7 @@ func (r *registration) endReservations() {
 	}
 }
 
-// tellArbiter forwards a release with the given scope (what) to the arbiter, because the reservation may have arrived
+// releaseAtArbiter forwards a release with the given scope to the arbiter, because the reservation may have arrived
 // through any node. If the message is lost, the grant expires, or recheckLocks notices the released locks.
 //
 // The release of a whole transaction is sent only if this node has seen reservations recently. That saves a message per

@@ -20,7 +20,7 @@ func (b *bench) reserve(x, rows, wait, data string) *answer {
 		map[string]string{protocol.HeadReserve: "h" + x, protocol.HeadWait: wait})
 }
 
-// queueFor reserves rows in a transaction of its own.
+// queueFor begins a transaction, and reserves the rows for it.
 func (b *bench) queueFor(rows string) (string, *answer) {
 	x := b.begin(time.Minute)
 	return x, b.reserve(x, rows, "20000", "")

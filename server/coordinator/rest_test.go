@@ -12,13 +12,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// soleBench is a bench whose store nobody else changes.
+// soleBench runs a test with a sole coordinator, whose store no other node changes.
 func soleBench(t *testing.T, test func(t *testing.T, b *bench)) {
 	inBubbles(t, Config{Sole: true}, test, map[string]bool{"sole": true})
 }
 
-// A sole coordinator asks the store for no transaction that it has just changed,
-// and remembers none that has ended.
+// A sole coordinator does not load a transaction that it has just changed, and does not cache a transaction that has
+// ended.
 func TestASoleCoordinatorRemembers(t *testing.T) {
 	soleBench(t, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -27,7 +27,7 @@ func TestASoleCoordinatorRemembers(t *testing.T) {
 		commit := b.ask(java, commitOf(xid))
 		require.Zero(t, commit.times())
 		require.Zero(t, b.store.loaded())
-		for range 2 { // first the branch that has to be waited for
+		for range 2 { // the synchronous branch comes first
 			b.rms.taken()[0].done()
 			synctest.Wait()
 		}
@@ -49,7 +49,7 @@ func (b *bench) lanes() int {
 	return n
 }
 
-// After an Apply that failed the store alone knows how the transaction stands.
+// After a failed write, only the store knows the transaction's state, so the coordinator loads it again.
 func TestWhatAFailureLeavesIsAskedFor(t *testing.T) {
 	soleBench(t, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
@@ -67,8 +67,8 @@ func TestWhatAFailureLeavesIsAskedFor(t *testing.T) {
 	})
 }
 
-// However many transactions live, a bounded number is remembered; the others are
-// asked for.
+// The number of cached transactions is bounded, however many are open. The other transactions are loaded from the
+// store.
 func TestLanesThatRestAreBounded(t *testing.T) {
 	soleBench(t, func(t *testing.T, b *bench) {
 		xids := make([]string, 3*laneShards*maxIdleLanes/2)
@@ -88,8 +88,8 @@ func TestLanesThatRestAreBounded(t *testing.T) {
 	})
 }
 
-// What another node has changed is not answered from memory, though a decision
-// needs no Load: the store refuses it if there was a change.
+// A reply without a write must not come from a cached state, because another node may have changed the transaction. A
+// decision needs no Load, because the store refuses its Batch after a change.
 func TestAnotherNodesChangesAreSeen(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		other := b.node(Config{Address: "10.0.0.2:8091", WorkerID: 1})
@@ -104,8 +104,8 @@ func TestAnotherNodesChangesAreSeen(t *testing.T) {
 	})
 }
 
-// What comes while a Batch is under way is not answered from what that Batch led to:
-// the process may have stood still in between, and another node acted.
+// A request that arrives while a Batch is being written must not be answered from the state after that Batch. The
+// process may have stalled in between, while another node changed the transaction.
 func TestAnswersFromARememberedState(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)

@@ -51,7 +51,7 @@ func (r *round) end(o *txn.Order, m protocol.Message, err error) {
 	r.c.runAsync(func(context.Context) { r.record(o, r.c.checkWaiting(clients, o, a)) })
 }
 
-// record updates c.waits and the statistics with a response, and adds the response to the round.
+// record updates c.resourceWaits and the statistics with a response, and adds the response to the round.
 func (r *round) record(o *txn.Order, a txn.Answer) {
 	c := r.c
 	if isDone(a.Status) || a.SagaWaits {

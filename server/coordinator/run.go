@@ -22,31 +22,31 @@ type run struct {
 	state *storage.State
 	// loaded holds the result of load. state points to it after a load.
 	loaded storage.State
-	// remembered is true if state was cached from earlier calls, and may be stale. Writing from a stale state is safe,
-	// because the store refuses the Batch if another node has changed the transaction. A reply without a Batch has no
-	// such check, so the state must be loaded again first.
+	// maybeStale is true if state was cached from earlier calls. Writing from a stale state is safe, because the store
+	// refuses the Batch if another node has changed the transaction. A reply without a Batch has no such check, so the
+	// state must be loaded again first.
 	remembered bool
 	calls      []call
-	// apart holds the calls of a combined Batch that was refused, for example because of a lock conflict. They are
-	// decided again one by one, so that one registration's conflict does not fail the other calls.
+	// retrySingly holds the calls of a combined Batch that was refused, for example because of a lock conflict. They
+	// are decided again one by one, so that one registration's conflict does not fail the other calls.
 	apart   []call
 	stepper txn.Stepper
 	folded  folded
-	// moves counts how often the current calls were decided again because another node had changed the transaction
-	// first (storage.ErrMoved).
+	// revisionConflicts counts how often the current calls were decided again because another node had changed the
+	// transaction first (storage.ErrMoved).
 	moves int
-	// expected is the event that will deliver the responses of the latest round that this node has sent.
+	// expectedResponses is the event that will deliver the responses of the latest round that this node has sent.
 	expected txn.Event
-	// applied and ended are the method values lane.applied and lane.beginEnded. They are stored to avoid an allocation
-	// per Batch.
+	// onApplied and onBeginWritten are the lane's methods of the same names. The method values are stored to avoid an
+	// allocation per Batch.
 	applied, ended func(error)
 }
 
-// maxMoves is the limit of run.moves, at which the calls fail.
+// maxRevisionConflicts is the limit of run.revisionConflicts, at which the calls fail.
 const maxMoves = 100
 
 // serve decides the lane's queued calls, one Batch at a time, until the queue is empty. It returns early when it would
-// have to wait for the store; applied or loadFirst then continues.
+// have to wait for the store; onApplied or loadFirst then continues.
 func (l *lane) serve() {
 	for l.next() {
 		if !l.decide() {
@@ -56,8 +56,8 @@ func (l *lane) serve() {
 	l.c.work.Done()
 }
 
-// next selects the calls to decide: one call from run.apart if there is any, and otherwise all queued calls. It returns
-// false if there are none, and the lane has stopped.
+// selectCalls selects the calls to decide: one call from run.retrySingly if there is any, and otherwise all queued
+// calls. It returns false if there are none, and the lane has stopped.
 func (l *lane) next() bool {
 	r := &l.run
 	r.moves = 0
@@ -104,6 +104,7 @@ func (l *lane) decide() bool {
 		}
 		if r.folded.batch == nil {
 			if r.remembered && !l.c.cfg.Sole {
+				// No write will verify the cached state, so load the state and decide again.
 				r.state = nil
 				continue
 			}
@@ -115,7 +116,7 @@ func (l *lane) decide() bool {
 		}
 		err := l.submit()
 		if err == nil {
-			return false
+			return false // The store's callback continues the lane.
 		}
 		if l.outcome(err) {
 			return true
@@ -258,9 +259,9 @@ func (l *lane) load() error {
 	return nil
 }
 
-// folded is the combined result of several calls. at is the time of the decision, in Unix milliseconds. batch merges
-// the calls' changes, and is nil if nothing changes. next is the state after batch, and effects holds the effects of
-// each call.
+// folded is the combined result of several calls. decidedAt is the time of the decision, in Unix milliseconds. batch
+// merges the calls' changes, and is nil if nothing changes. next is the state after batch, and effects holds the
+// effects of each call.
 type folded struct {
 	at      int64
 	batch   *storage.Batch
@@ -324,8 +325,8 @@ func (f *folded) withdraw(status protocol.GlobalStatus) {
 	}
 }
 
-// release executes the effects of the current calls: replies, phase-two requests and bookkeeping. The Batch that caused
-// them must be durable, or be queued by presume.
+// runEffects executes the effects of the current calls: replies, phase-two requests and bookkeeping. The Batch that
+// caused them must be durable, or be queued by acknowledgeBeginEarly.
 func (l *lane) release() {
 	f := &l.run.folded
 	moved := frees(f.batch)
@@ -383,6 +384,7 @@ func (l *lane) release() {
 			l.settle(txn.Status(f.next))
 		}
 	}
+
 	clear(f.effects)
 	f.batch = nil
 	l.run.stepper.Reset()

@@ -45,8 +45,8 @@ func (c *Coordinator) sharingQuery(reply Replier) {
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, head)
 }
 
-// share fills r.Shared and r.Groups from the result of sharing. A row counts as shared only if all its occurrences in
-// the lock key are shared, and are in the same group.
+// share fills r.Shared and r.Groups from the result of allowedSharing. A row counts as shared only if all its
+// occurrences in the lock key are shared, and are in the same group.
 func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
 	b := storage.Branch{Shared: prefix, Groups: groups}
 	if !b.Shares() {

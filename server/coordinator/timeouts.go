@@ -15,11 +15,11 @@ import (
 // applications may never report these timeouts themselves, because a service has died or is blocked on a database lock.
 type timeOuts struct {
 	mu sync.Mutex
-	// count is the total number of timeouts. untold is the number of timeouts since the last log message.
+	// count is the total number of timeouts. unlogged is the number of timeouts since the last log message.
 	count, untold int
 	last          storage.State
 	alarm         Alarm
-	// lately holds samples of the totals from the last LateFor, oldest first.
+	// samples holds samples of the totals from the last LateFor, oldest first.
 	lately []lateCount
 }
 

@@ -19,7 +19,7 @@ import (
 // or keeps failing. It is used to retry these transactions as soon as a resource manager connects. It also lets the log
 // have one message per resource, however many transactions wait.
 type waits struct {
-	// any is false if resources is empty, which is the usual case. Callers can then skip the mutex.
+	// nonEmpty is false if resources is empty, which is the usual case. Callers can then skip the mutex.
 	any       atomic.Bool
 	mu        sync.Mutex
 	resources map[string]*wait
@@ -30,10 +30,10 @@ type wait struct {
 	// xids holds the waiting transactions, keyed by XID.
 	xids  map[string]waitingTransaction
 	since time.Time
-	// xid, key (the business key), client and reason describe the last failed attempt.
+	// xid, businessKey, client and reason describe the last failed attempt.
 	xid, key, client, reason string
 	alarm                    Alarm
-	// swept is the time of the last sweep.
+	// lastSweep is the time of the last sweep.
 	swept time.Time
 }
 
@@ -43,9 +43,9 @@ type waitingTransaction struct {
 	client string
 	// reason is the last error message, truncated to maxReason.
 	reason string
-	// again is true if a retry is already scheduled or in flight.
+	// retryPending is true if a retry is already scheduled or in flight.
 	again bool
-	// failed is the time of the last failure.
+	// failedAt is the time of the last failure.
 	failed time.Time
 }
 
@@ -53,13 +53,14 @@ type waitingTransaction struct {
 // become due.
 const maxWaiting = 100_000
 
-// takenOverAfter returns the time after its last failure at which a transaction is removed from waits. This node would
-// have retried it several times by then. So another node on the store must have taken it over, and may have ended it.
+// takenOverAfter returns the time after its last failure at which a transaction is removed from resourceWaits. This
+// node would have retried it several times by then. So another node on the store must have taken it over, and may have
+// ended it.
 func takenOverAfter(m *txn.Machine) time.Duration {
 	return 4 * time.Duration(m.RetryMaxMillis+m.AnswerMillis) * time.Millisecond
 }
 
-// add records that the transaction x waits for a resource, after a failed phase-two request.
+// add records that a transaction waits for a resource, after a failed phase-two request.
 func (w *waits) add(now time.Time, resource, x, key, client, reason string) {
 	w.any.Store(true)
 	w.mu.Lock()
@@ -97,7 +98,7 @@ func (w *waits) markSent(resource, x string) {
 	}
 }
 
-// remove records that the transaction x no longer waits for the resource.
+// remove records that a transaction no longer waits for the resource.
 func (w *waits) remove(resource, x string) {
 	if !w.any.Load() {
 		return
@@ -109,7 +110,7 @@ func (w *waits) remove(resource, x string) {
 	}
 }
 
-// forget removes the transaction x from all resources.
+// forget removes a transaction from all resources.
 func (w *waits) forget(x string) {
 	if !w.any.Load() {
 		return
@@ -121,7 +122,7 @@ func (w *waits) forget(x string) {
 	}
 }
 
-// up returns the transactions to retry because a resource is available again. See tryAgain.
+// resourceUp returns the transactions to retry because a resource is available again. See markForRetry.
 func (w *waits) up(resource string) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -131,7 +132,8 @@ func (w *waits) up(resource string) []string {
 	return nil
 }
 
-// upOf is like up, for all branches that clients of the application have registered, whatever their resource.
+// applicationUp is like resourceUp, for all branches that clients of the application have registered, whatever their
+// resource.
 func (w *waits) upOf(application string) (again []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -156,7 +158,8 @@ func (of *wait) tryAgain(prefix string) (again []string) {
 	return again
 }
 
-// sweep removes the transactions whose last failure is at least old in the past. It runs at most once in that period.
+// sweep removes the transactions whose last failure is at least maxAge in the past. It runs at most once in that
+// period.
 func (of *wait) sweep(now time.Time, old time.Duration) {
 	if now.Sub(of.swept) < old {
 		return
@@ -166,7 +169,7 @@ func (of *wait) sweep(now time.Time, old time.Duration) {
 }
 
 // logSummary logs a rate-limited warning for each resource that transactions wait for, and a message when the wait has
-// ended. It also sweeps out the transactions that have not failed within the duration old.
+// ended. It also sweeps out the transactions that have not failed within maxAge.
 func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger) {
 	if !w.any.Load() {
 		return

@@ -21,7 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lines is a log whose lines a test counts.
+// testLog collects the lines of a log, so that a test can count them.
 type lines struct {
 	mu  sync.Mutex
 	all []string
@@ -34,7 +34,7 @@ func (l *lines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// with returns the lines with a text.
+// with returns the lines that contain text.
 func (l *lines) with(text string) (some []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +46,7 @@ func (l *lines) with(text string) (some []string) {
 	return some
 }
 
-// logged is a Config that writes to the log.
+// logged returns cfg with a logger that writes to a new testLog.
 func logged(cfg Config) (Config, *lines) {
 	l := new(lines)
 	cfg.Logger = slog.New(slog.NewTextHandler(l, nil))
@@ -60,10 +60,10 @@ const (
 	noneFor     = "no global transaction waits for an operator any more"
 )
 
-// However many transactions wait for a resource manager that is away, the log has a line
-// at once, then one at growing intervals, and one at the end.
+// However many transactions wait for an unreachable resource manager, the log has one line immediately, further lines
+// at growing intervals, and one line at the end.
 func TestTheLogSaysWhatWaitsForWhom(t *testing.T) {
-	cfg, log := logged(Config{PollEvery: 500 * time.Millisecond}) // for hours
+	cfg, log := logged(Config{PollEvery: 500 * time.Millisecond}) // poll rarely, because the test simulates hours
 	inBubbles(t, cfg, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("away")) })
 		for range 10 {
@@ -71,7 +71,7 @@ func TestTheLogSaysWhatWaitsForWhom(t *testing.T) {
 			b.register(x, protocol.TypeAT, "db", "")
 			b.ask(java, commitOf(x))
 		}
-		time.Sleep(1250 * time.Millisecond) // between two looks of the due-loop
+		time.Sleep(1250 * time.Millisecond) // between two polls of the due-loop
 		require.Len(t, log.with(waiting), 1)
 		assert.Contains(t, log.with(waiting)[0], "resource=db")
 		assert.Contains(t, log.with(waiting)[0], "client="+java.ClientID)
@@ -109,7 +109,7 @@ func TestTheLogHasTheBusinessKey(t *testing.T) {
 		require.NoError(t, b.c.Operate(t.Context(), x, operator.Action{Kind: operator.Stop, Reason: "repair"}, "here"))
 		time.Sleep(2 * time.Second)
 		b.c.Close()
-		b.c = b.node(cfg) // which has the key from the store
+		b.c = b.node(cfg) // the new node reads the business key from the store
 		time.Sleep(2 * time.Second)
 		for text, times := range map[string]int{waiting: 1, "an operator has acted": 1, forOperator: 2} {
 			require.Len(t, log.with(text), times, text)
@@ -120,8 +120,8 @@ func TestTheLogHasTheBusinessKey(t *testing.T) {
 	}, map[string]bool{"store": true})
 }
 
-// A client that does not name its resources gets what its application left, and causes no
-// orders to others.
+// When a client registers without naming its resources, the waiting transactions of its application are retried. The
+// transactions of other applications are not.
 func TestWhatWaitsForAnApplicationIsTriedAgainWhenItIsBack(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("away")) })
@@ -144,7 +144,8 @@ func TestWhatWaitsForAnApplicationIsTriedAgainWhenItIsBack(t *testing.T) {
 	})
 }
 
-// Thousands of clients register at once, and as many transactions wait: they are gathered for the first client alone.
+// Thousands of clients may register at once while thousands of transactions wait. The list of transactions to retry is
+// built only for the first client.
 func TestWhatIsTriedAgainIsNotGatheredForEachClient(t *testing.T) {
 	w := waits{resources: map[string]*wait{}}
 	for _, x := range []string{"h:1:3", "h:1:1", "h:1:2"} {
@@ -154,7 +155,7 @@ func TestWhatIsTriedAgainIsNotGatheredForEachClient(t *testing.T) {
 	require.Zero(t, testing.AllocsPerRun(10, func() { w.up("db") }))
 }
 
-// A transaction that waits for one of two resources is not said to wait for the other.
+// A transaction that waits for one of its two resources is not listed as waiting for the other resource.
 func TestWhatIsDoneWaitsNoMore(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) {
@@ -177,8 +178,8 @@ func TestWhatIsDoneWaitsNoMore(t *testing.T) {
 	})
 }
 
-// An order that fails when its transaction has ended is no reason to wait: the resource manager did what it was told, and
-// the order had been given twice.
+// A phase-two request that fails after its transaction has ended does not count as a wait. The request was sent twice,
+// and the resource manager has already carried it out.
 func TestAnAnswerAfterTheEndIsNotWaitedFor(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("no client")) })
@@ -202,7 +203,8 @@ func TestAnAnswerAfterTheEndIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-// Another server of the store ends what waits here, and this one hears nothing of it.
+// Another node on the store ends a transaction that waits on this node. This node is not notified, but must eventually
+// stop listing the transaction.
 func TestWhatAnotherServerEndsWaitsNoMore(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("busy")) })
@@ -221,7 +223,7 @@ func TestWhatAnotherServerEndsWaitsNoMore(t *testing.T) {
 	})
 }
 
-// However seldom a transaction is tried again, it waits for its service.
+// A transaction stays listed as waiting for its service, even if its retries are very far apart.
 func TestWhatIsSeldomTriedAgainWaits(t *testing.T) {
 	inBubble(t, Config{Machine: txn.Machine{RetryMillis: 3_600_000, RetryMaxMillis: 3_600_000}}, func(t *testing.T, b *bench) {
 		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("busy")) })
@@ -237,10 +239,9 @@ func TestWhatIsSeldomTriedAgainWaits(t *testing.T) {
 	})
 }
 
-// What waits for an operator is counted and told after a restart as well, until it is put
-// right.
+// A transaction that waits for an operator is still counted and logged after a restart, until it is resolved.
 func TestAnOperatorIsAskedForUntilHeComes(t *testing.T) {
-	cfg, log := logged(Config{PollEvery: 500 * time.Millisecond}) // for hours
+	cfg, log := logged(Config{PollEvery: 500 * time.Millisecond}) // poll rarely, because the test simulates hours
 	inBubbles(t, cfg, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		b.register(x, protocol.TypeAT, "db", "t:1")
@@ -263,7 +264,7 @@ func TestAnOperatorIsAskedForUntilHeComes(t *testing.T) {
 		require.Greater(t, len(log.with(forOperator)), before, "the alarm stays")
 		require.Less(t, len(log.with(forOperator)), 20)
 
-		// As an operator, or another node, does.
+		// End the transaction directly in the store, as an operator or another node would.
 		state, err := b.store.Load(t.Context(), x)
 		require.NoError(t, err)
 		require.NoError(t, b.store.Store.Apply(t.Context(), &storage.Batch{
@@ -275,7 +276,7 @@ func TestAnOperatorIsAskedForUntilHeComes(t *testing.T) {
 	}, map[string]bool{"store": true})
 }
 
-// What a node has left for an operator is known to the others when it has gone.
+// When a node leaves a shared store, the other nodes find the transactions that it has parked.
 func TestAnotherNodesParkedTransactionsAreInherited(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		one := storage.Node{Worker: 1, Address: "10.0.0.1:8091"}
@@ -296,7 +297,8 @@ func TestAnotherNodesParkedTransactionsAreInherited(t *testing.T) {
 	})
 }
 
-// An earlier leadership's count is part of what is found at the next one's start.
+// The transactions that were parked in an earlier term as leader are found again at the start of the next term, and
+// must not be counted twice.
 func TestParkedTransactionsAreCountedOnce(t *testing.T) {
 	past := Stats{Parked: 3, ForOperator: 3}.Over().Plus(Stats{})
 	again := Stats{Found: 5, ForOperator: 5}.Plus(past)
@@ -308,7 +310,7 @@ func TestParkedTransactionsAreCountedOnce(t *testing.T) {
 	require.Zero(t, past.ForOperator)
 }
 
-// A store that fails is told of at growing intervals, and once when that is over.
+// A failing store is logged at growing intervals, and its recovery is logged once.
 func TestTheLogSaysThatTheStoreAnswersAgain(t *testing.T) {
 	cfg, log := logged(Config{})
 	inBubbles(t, cfg, func(t *testing.T, b *bench) {
@@ -323,8 +325,8 @@ func TestTheLogSaysThatTheStoreAnswersAgain(t *testing.T) {
 	}, map[string]bool{"store": true})
 }
 
-// Who looks for an order that has vanished finds its transaction in the log, however many
-// others run out of time.
+// Timeouts are logged with an XID, so that an operator who looks for a missing purchase can find its transaction. The
+// log stays short, however many transactions time out.
 func TestTheLogTellsOfTimeOuts(t *testing.T) {
 	const told = "global transactions were rolled back because they took too long"
 	cfg, log := logged(Config{PollEvery: 500 * time.Millisecond})
@@ -355,19 +357,19 @@ func TestTheLogTellsOfTimeOuts(t *testing.T) {
 		for range 9 {
 			b.ask(java, rollbackOf(begin()))
 		}
-		begin() // a new trouble is told at once
+		begin() // after a quiet period, a new timeout is logged immediately
 		time.Sleep(3 * time.Second)
 		require.Len(t, log.with(told), 5)
 		late = b.c.Trouble().Late
 		require.Equal(t, []any{1, uint64(10)}, []any{late.Count, late.Begun}, "those count, too, that began before it")
 
 		x = begin()
-		b.ask(java, rollbackOf(x)) // no time-out
+		b.ask(java, rollbackOf(x)) // an ordinary rollback is not a timeout
 		time.Sleep(time.Hour)
 		require.Len(t, log.with(told), 5)
 
 		was := b.c.Stats()
-		b.askWith(java, rollbackOf(begin()), map[string]string{protocol.HeadLate: "1"}) // its client was faster
+		b.askWith(java, rollbackOf(begin()), map[string]string{protocol.HeadLate: "1"}) // the client noticed the timeout first
 		time.Sleep(3 * time.Second)
 		require.Len(t, log.with(told), 6)
 		require.Equal(t, was.TimedOut+1, b.c.Stats().TimedOut)

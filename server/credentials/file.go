@@ -113,8 +113,8 @@ func (r reader) text(node *yaml.Node) (string, error) {
 	return value, nil
 }
 
-// each calls do for every entry of a YAML mapping. A null node counts as an empty mapping. For any other node, each
-// returns an error with the message want.
+// eachEntry calls visit for every entry of a YAML mapping. A null node counts as an empty mapping. For any other node,
+// eachEntry returns an error with the message want.
 func each(node *yaml.Node, want string, do func(key, value *yaml.Node) error) error {
 	if node.Kind == yaml.ScalarNode && node.Tag == "!!null" {
 		return nil

@@ -143,7 +143,8 @@ func (b *Book) Identify(p Proof) (Principal, error) {
 	return Principal{}, fmt.Errorf("the application %s presents credentials that are not listed for it: %w", p.Application, program.why(p, signed))
 }
 
-// why returns the most helpful reason for rejecting a proof. signed is the error from the check of the signature.
+// rejectionReason returns the most helpful reason for rejecting a proof. signatureErr is the error from the check of
+// the signature.
 func (program *Program) why(p Proof, signed error) error {
 	switch {
 	case p.Token != "":
@@ -175,7 +176,8 @@ func (program *Program) hasCertificate(c *x509.Certificate) bool {
 		return false
 	}
 	return slices.ContainsFunc(program.Certificates, func(name string) bool {
-		return name == c.Subject.CommonName || slices.ContainsFunc(c.DNSNames, func(n string) bool { return strings.EqualFold(n, name) }) ||
+		return name == c.Subject.CommonName ||
+			slices.ContainsFunc(c.DNSNames, func(n string) bool { return strings.EqualFold(n, name) }) ||
 			slices.ContainsFunc(c.URIs, func(u *url.URL) bool { return u.String() == name })
 	})
 }

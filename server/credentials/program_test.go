@@ -17,11 +17,11 @@ const (
 	second = "second-secret-of-the-shop"
 )
 
-// signedAt is when the Java client signed whose signature is javas.
+// signedAt is the time at which the Java client computed javaSignature.
 var signedAt = time.UnixMilli(1700000000000)
 
-// javas is what Seata 1.8.0 computes with the secret key mySecret, for the group
-// default_tx_group at 10.0.0.7 (io.seata.core.auth.RamSignAdapter).
+// javaSignature is the signature that Seata 1.8.0 computes with the secret key mySecret, for the group default_tx_group
+// at 10.0.0.7 (io.seata.core.auth.RamSignAdapter).
 const javas = "vGP3I6DndjamO6Nb6k8TL87TcaipDXfPoHuZVTKFvGg="
 
 func signature(access, digest string) string {
@@ -49,7 +49,7 @@ func TestWhoIsKnown(t *testing.T) {
 	for name, c := range map[string]struct {
 		proof Proof
 		known Principal
-		want  string // of the error
+		want  string // a part of the expected error
 	}{
 		"a token":                 {Proof{Application: "shop", Token: first}, shop, ""},
 		"the next token":          {Proof{Application: "shop", Token: second}, shop, ""},
@@ -87,7 +87,7 @@ func TestWhoIsKnown(t *testing.T) {
 	}
 }
 
-// A mistake in the file is named by its line, and no secret is repeated.
+// An error in the credentials file names its line, and never quotes a secret.
 func TestMistakesInTheFile(t *testing.T) {
 	const secret = "hunter2hunter2hunter2"
 	for text, want := range map[string]string{
@@ -114,7 +114,7 @@ func TestMistakesInTheFile(t *testing.T) {
 	require.ErrorContains(t, err, "no credentials for an application")
 }
 
-// What the audit record tells of a changed file names applications, and no secret.
+// The description of a changed file, which goes into the audit record, names applications and contains no secret.
 func TestChangesNameApplications(t *testing.T) {
 	book := func(text string) *Book {
 		b, err := Read([]byte(text), func(string) (string, bool) { return "", false })

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// leaderless takes no note at first.
+// leaderless is a store that refuses the first writes of a note, like a cluster without a leader.
 type leaderless struct {
 	*memory.Store
 	times int
@@ -27,7 +27,7 @@ func (l *leaderless) SwapNote(ctx context.Context, old string, n storage.Note) e
 	return l.Store.SwapNote(ctx, old, n)
 }
 
-// Changed credentials are on record, also if the cluster has no leader when they are read.
+// A change of the credentials reaches the audit record, even if the cluster has no leader when the file is read.
 func TestChangedCredentialsAreOnRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		notes := &leaderless{memory.New(), 3}

@@ -67,7 +67,7 @@ func listenAll(cfg *config.Config, logger *slog.Logger) ([]net.Listener, error) 
 
 // advertisedAddress returns the host:port at which clients and other servers reach this server. It uses the advertise
 // setting if that is not empty, and otherwise the listening address. If the server listens on a wildcard such as
-// 0.0.0.0, it picks one of the network interface addresses that cards returns.
+// 0.0.0.0, it picks one of the addresses that interfaceAddrs returns.
 func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net.Addr, error)) (string, error) {
 	at, err := netip.ParseAddrPort(listening.String())
 	if err != nil {
@@ -134,8 +134,8 @@ func reachableHost(host string) bool {
 	return host != "" && len(host) <= longestHost && !strings.ContainsAny(host, " \t\r\n/@,;#^:[]")
 }
 
-// firstAddress returns the first global unicast address among the network interface addresses that cards returns. It
-// prefers IPv4 to IPv6.
+// firstAddress returns the first global unicast address among the addresses that interfaceAddrs returns. It prefers
+// IPv4 to IPv6.
 func firstAddress(cards func() ([]net.Addr, error)) (string, error) {
 	all, err := cards()
 	if err != nil {

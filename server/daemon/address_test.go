@@ -65,7 +65,7 @@ func TestAdvertisedAddress(t *testing.T) {
 	}
 }
 
-// Whatever a server is called, its XIDs are as short as XA demands, and tell servers apart.
+// Whatever a server's address is, its XIDs are short enough for XA, and still distinguish it from other servers.
 func TestAddressInXIDs(t *testing.T) {
 	t.Parallel()
 	const pod = "qiao-0.qiao-nodes.payments.svc.cluster.local:8091"

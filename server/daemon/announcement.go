@@ -29,7 +29,7 @@ type announcement struct {
 	address  string
 	sole     bool // sole is true if no other server uses this server's store.
 	cancel   context.CancelFunc
-	states   chan error // states holds the latest result of registering: nil for success, or the error.
+	states   chan error // results holds the latest result of registering: nil for success, or the error.
 	listed   bool       // listed is true if the latest attempt succeeded. Read it only after receiving from ended.
 	// ended receives the result of Registry.Announce when that returns.
 	ended chan error

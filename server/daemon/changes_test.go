@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/server/config"
 )
 
-// The settings that people see are those in force, each with the place that it is from.
+// Operators see the settings that are in effect, each with its source. A change that needs a restart is not shown.
 func TestAChangedSettingThatWaitsIsNotShown(t *testing.T) {
 	from := func(place string) func(string) string { return func(string) string { return place } }
 	cfg := config.Default()
@@ -28,7 +28,7 @@ func TestAChangedSettingThatWaitsIsNotShown(t *testing.T) {
 	require.Equal(t, "15s from default", shown["answer-timeout"])
 }
 
-// The coordinator adds and multiplies these, so "never" must leave it room.
+// The coordinator adds and multiplies these durations, so a huge value that means "never" must not overflow.
 func TestTheLongestWaitsDoNotOverflow(t *testing.T) {
 	cfg := config.Default()
 	cfg.AnswerTimeout = math.MaxInt64

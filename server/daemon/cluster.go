@@ -63,7 +63,7 @@ func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, erro
 // election adapts the replicated store to the lead.Election interface.
 type election struct {
 	store *replica.Store
-	// earlier supplies the leader's address during an upgrade, while nodes of an earlier release lead.
+	// legacy supplies the leader's address during an upgrade, while nodes of an earlier release lead.
 	earlier *legacyLeader
 }
 
@@ -125,9 +125,9 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 }
 
 // awaitCompleteCopy keeps a new leader from serving a store that an unfinished "qiao store copy" has filled only in
-// part. It returns nil immediately if there is no such copy. Otherwise it marks the server as unhealthy, blocks until
-// term t or ctx ends, and returns the reason. Checking again earlier would be useless, because nobody can finish the
-// copy while this node leads.
+// part. It returns nil immediately if there is no unfinished copy. Otherwise it marks the server as unhealthy, blocks
+// until term t or ctx ends, and returns the reason. Checking again earlier would be useless, because the copy cannot be
+// finished while this node leads.
 func (s *coordinatorServer) awaitCompleteCopy(ctx context.Context, store *replica.Store, t lead.Term) error {
 	err := move.Unfinished(ctx, store)
 	if err == nil {

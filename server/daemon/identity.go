@@ -43,8 +43,8 @@ func (s *coordinatorServer) identifier() func(done func(names []string, err erro
 	}
 }
 
-// identifyCluster identifies a Raft cluster by the random name of its log. It fails if this node knows of no leader:
-// such a node begins no transactions, and may be left over from an earlier cluster.
+// identifyCluster identifies a Raft cluster by the random name of its log. It fails if this node knows of no leader. A
+// node without a leader begins no transactions, and may be left over from an earlier cluster.
 func (s *coordinatorServer) identifyCluster(done func(names []string, err error)) {
 	log := s.node.Identity().Log
 	if log == "" || s.node.Role().Leader == "" {

@@ -11,8 +11,8 @@ import (
 const (
 	// memoryShare is the fraction of a container's memory that is used as Go's memory limit.
 	memoryShare = 0.9
-	// floorShare caps the heap ballast (see heapFloor) at 1/floorShare of the memory limit, because the ballast counts
-	// toward that limit.
+	// ballastDivisor caps the heap ballast (see heapBallast) at 1/ballastDivisor of the memory limit, because the
+	// ballast counts toward that limit.
 	floorShare = 16
 )
 

@@ -34,7 +34,7 @@ type published struct{ name, help string }
 
 var helpLine = regexp.MustCompile(`(?m)^# HELP (qiao_\w+) (.*)$`)
 
-// allMetrics asks a running server, and adds what only nodes of a cluster publish.
+// allMetrics returns the metrics of a running server, and the metrics that only nodes of a cluster publish.
 func allMetrics(t *testing.T) (all []published) {
 	cfg := config.Default()
 	cfg.Listen = "127.0.0.1:0"
@@ -85,8 +85,7 @@ func alertRules(t *testing.T) []alertRule {
 	return all
 }
 
-// The documentation lists every metric with its alerts, and alerts and dashboard use only
-// metrics that exist.
+// The documentation lists every metric with its alerts. The alerts and the dashboard use only metrics that exist.
 func TestDocumentationListsAllMetrics(t *testing.T) {
 	const (
 		path  = "../../docs/monitoring.md"
@@ -132,7 +131,7 @@ func TestDocumentationListsAllMetrics(t *testing.T) {
 	require.Equal(t, table.String(), written, "docs/monitoring.md is stale: run make docs")
 }
 
-// dashboardQueries are the queries of Grafana's dashboard by their panel and legend.
+// dashboardQueries returns the queries of the Grafana dashboard, keyed by panel and legend.
 func dashboardQueries(t *testing.T) map[string]string {
 	text, err := os.ReadFile(monitoring + "dashboard.json")
 	require.NoError(t, err)
@@ -153,8 +152,7 @@ func dashboardQueries(t *testing.T) map[string]string {
 	return queries
 }
 
-// Prometheus takes the alert rules and the dashboard's queries, and the alerts fire when they
-// should.
+// Prometheus accepts the alert rules and the dashboard's queries, and the alerts fire when they should.
 func TestPrometheusTakesTheRules(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -170,7 +168,8 @@ func TestPrometheusTakesTheRules(t *testing.T) {
 	}
 	check(monitoring, "test", "rules", "alerts_test.yml", "alerts_days_test.yml")
 
-	// As rules of their own the dashboard's queries are checked, too; Grafana puts in the variables.
+	// Check the dashboard's queries too, by turning them into recording rules. Replace the variables that Grafana would
+	// fill in.
 	type record struct{ Record, Expr string }
 	var rules []record
 	for _, query := range dashboardQueries(t) {

@@ -27,14 +27,14 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// names is a name server whose names appear, move and vanish, as those of pods do.
+// names is a DNS server whose names appear, change their address and disappear, like the names of Kubernetes pods.
 type names struct {
 	mu  sync.Mutex
 	all map[string]netip.Addr
 }
 
-// nameServer is the address of a test's own name server, or nil. The resolver itself is never replaced: goroutines
-// of a server that has ended may still ask it.
+// nameServer is the address of the current test's DNS server, or nil. The resolver itself is never replaced, because
+// goroutines of a stopped server may still use it.
 var nameServer atomic.Pointer[string]
 
 func TestMain(m *testing.M) {
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// serveNames has this process ask a name server of the test until it ends.
+// serveNames starts a DNS server, which this process uses until the test ends.
 func serveNames(t *testing.T) *names {
 	server, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -81,7 +81,7 @@ func (n *names) set(name, address string) {
 	n.all[name] = netip.MustParseAddr(address)
 }
 
-// answer is that of a name server to a question, or nil if that is none.
+// answer returns the DNS response to a question, or nil if the message is not a valid question.
 func (n *names) answer(question []byte) []byte {
 	var m dnsmessage.Message
 	if err := m.Unpack(question); err != nil || len(m.Questions) != 1 {
@@ -109,7 +109,7 @@ func (n *names) answer(question []byte) []byte {
 	return packed
 }
 
-// pod is a server of this process that is known by a name.
+// pod is a server in this process that other nodes reach by its host name.
 type pod struct {
 	t          *testing.T
 	cfg        config.Config
@@ -118,7 +118,7 @@ type pod struct {
 	ended      chan error
 }
 
-// start runs the server on an address that its name does not mean yet.
+// start runs the server on an IP address. The pod's host name does not resolve to that address yet.
 func (p *pod) start(ip string) {
 	ctx, stop := context.WithCancel(p.t.Context())
 	p.cfg.Listen = net.JoinHostPort(ip, p.port)
@@ -132,7 +132,7 @@ func (p *pod) end() {
 	require.NoError(p.t, <-p.ended)
 }
 
-// awaitReady asks by the address, as a probe does.
+// awaitReady polls the server by its IP address until it is ready, as a readiness probe does.
 func (p *pod) awaitReady() {
 	p.t.Helper()
 	require.Eventually(p.t, func() bool { return p.ready() == "ok" }, patience, 20*time.Millisecond, "%s", p.cfg.Cluster.Node)
@@ -148,8 +148,8 @@ func (p *pod) ready() string {
 	return strings.Trim(string(text), `"`)
 }
 
-// The nodes of a cluster are known by names as long as names may be. The names appear one after
-// the other while the nodes run, and one means another address later, as when a pod is replaced.
+// The nodes of a cluster have host names of nearly the maximum length. The names appear one after another while the
+// nodes run. One name later resolves to another address, as when a pod is replaced.
 func TestNodesAreKnownByLongNamesThatAppearAndMove(t *testing.T) {
 	names := serveNames(t)
 	domain := strings.Repeat("."+strings.Repeat("d", 60), 4)
@@ -206,7 +206,7 @@ func TestNodesAreKnownByLongNamesThatAppearAndMove(t *testing.T) {
 	}
 }
 
-// leader is the name of the node that leads, as this one knows.
+// leader returns the name of the leader, as this node reports it.
 func (p *pod) leader() string {
 	answer, err := http.Get("http://" + p.cfg.Listen + "/cluster")
 	require.NoError(p.t, err)
@@ -216,8 +216,8 @@ func (p *pod) leader() string {
 	return is.Leader
 }
 
-// One node is listed by a name in its own configuration, and by its address in that of the others. They pass requests on to it when it
-// leads.
+// One node is listed by its host name in its own configuration, and by its IP address in the configuration of the other
+// nodes. They must still forward requests to it when it leads.
 func TestANodeThatOthersKnowByAnotherAddress(t *testing.T) {
 	serveNames(t).set("qiao-c", "127.0.0.4")
 	pods := map[string]*pod{}
@@ -243,7 +243,7 @@ func TestANodeThatOthersKnowByAnotherAddress(t *testing.T) {
 	for _, p := range pods {
 		p.awaitReady()
 	}
-	for leader := pods["c"].leader(); leader != "c"; leader = pods["c"].leader() { // the lead goes round
+	for leader := pods["c"].leader(); leader != "c"; leader = pods["c"].leader() { // restart each leader until c leads
 		if leader == "" { // an election is under way
 			pods["c"].awaitReady()
 			continue

@@ -19,7 +19,7 @@ type programs struct {
 	logger *slog.Logger
 	// book is the latest valid content of the file.
 	book atomic.Pointer[credentials.Book]
-	// read is the modification time of the version that was read last, even if that version was invalid.
+	// lastModTime is the modification time of the version that was read last, even if that version was invalid.
 	read time.Time
 }
 

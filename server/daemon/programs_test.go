@@ -12,14 +12,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Who copies a file over another one empties it first: the applications that are missing in it for a moment keep their connections.
+// Copying a file over the credentials file empties it first. The applications that are missing from it for a moment
+// must keep their connections.
 func TestCredentialsThatAreBeingWrittenSendNobodyAway(t *testing.T) {
 	const shop, desk = "shop:\n  certificates: [shop]\n", "desk:\n  certificates: [desk]\n"
 	file := filepath.Join(t.TempDir(), "credentials.yaml")
 	at := time.Now()
 	write := func(text string) {
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
-		at = at.Add(time.Second) // whatever the disk's clock says
+		at = at.Add(time.Second) // set a later modification time, independent of the file system's clock
 		require.NoError(t, os.Chtimes(file, at, at))
 	}
 	write(shop)
@@ -30,7 +31,7 @@ func TestCredentialsThatAreBeingWrittenSendNobodyAway(t *testing.T) {
 		var changes []string
 		go p.follow(ctx, func(change string) { changes = append(changes, change) })
 		time.Sleep(programsEvery / 2)
-		for _, text := range []string{"", shop, shop + desk} { // the file is looked at after each
+		for _, text := range []string{"", shop, shop + desk} { // the server polls the file after each write
 			write(text)
 			time.Sleep(programsEvery)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// readiness holds the conditions that /ready checks in addition to those of /health.
+// readiness holds the conditions that /ready checks in addition to the conditions of /health.
 type readiness struct {
 	stopping atomic.Bool
 	// caughtUp is set once this cluster node has applied everything that was acknowledged at some moment after its
@@ -104,7 +104,7 @@ func (s *coordinatorServer) catchUp(ctx context.Context) {
 }
 
 // awaitLeadersLog waits until this cluster node has applied every log entry that was acknowledged before the call, and
-// holds returns true. It returns the leader, which may be this node. It fails only if ctx ends.
+// condition returns true. It returns the leader, which may be this node. It fails only if ctx ends.
 func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bool) (replica.Member, error) {
 	leaders := s.clientForNodes()
 	tick := time.NewTicker(catchUpEvery)

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// A leader whose disk hangs still names itself, while another one acknowledges further entries.
+// A leader whose disk hangs still names itself as the leader, while a new leader acknowledges further entries. So its
+// applied index must not be trusted once its lease has expired.
 func TestOnlyALeaderWithALeaseTellsTheLastEntry(t *testing.T) {
 	ask := func(is Standing) (uint64, error) {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

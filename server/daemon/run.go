@@ -60,14 +60,14 @@ type decider interface {
 // creates it, and stop shuts it down.
 type coordinatorServer struct {
 	cfg config.Config // the configuration at startup
-	// inForce is the current configuration, including changes made at run time.
+	// currentConfig is the current configuration, including changes made at run time.
 	inForce atomic.Pointer[Change]
 	// machine is the state machine with the current settings. The coordinator reads it through this pointer.
 	machine atomic.Pointer[txn.Machine]
 	hazards *hazards.Recorder
 	// origin is Parts.Origin.
 	origin func(key string) string
-	// configured is Parts.Warnings.
+	// configWarnings is Parts.Warnings.
 	configured func() []operator.Warning
 	// address is where clients and other nodes reach this server.
 	address string
@@ -82,7 +82,7 @@ type coordinatorServer struct {
 	closeHistory func()
 	// certificates is nil if the port does not use TLS.
 	certificates *certs.Source
-	// programs holds the credentials file. It is nil if every client may register.
+	// credentialsFile is nil if every client may register.
 	programs *programs
 	// callbacks carries out phase two of the branches that were enlisted over HTTP.
 	callbacks *callback.Client
@@ -91,18 +91,19 @@ type coordinatorServer struct {
 	// notes stores the accounts and the audit record. It is nil if the store cannot hold them.
 	notes   accounts.Store
 	decider decider
-	// here handles the requests that other nodes forward to this node. It is nil for a single server.
+	// forwardedHandler handles the requests that other nodes forward to this node. It is nil for a single server.
 	here cluster.Requests
 	// nodes lists the nodes of the cluster or shared store. It is nil for a single server.
 	nodes func() []storage.Node
 	// node is the replicated store. It and the next three fields are set only in a Raft cluster.
 	node    *replica.Store
 	earlier *legacyLeader
-	// run runs the lead.Router until the context ends.
+	// runRouter runs the lead.Router until the context ends.
 	run func(context.Context)
 	// resign transfers the leadership to another node.
 	resign func(context.Context) error
-	half   atomic.Pointer[error] // half is set while this node leads a store that holds an unfinished copy.
+	// unfinishedCopyErr is set while this node leads a store that holds an unfinished copy.
+	half atomic.Pointer[error]
 
 	readiness readiness
 	close     func() // closes the decider; may be nil
@@ -139,6 +140,7 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 	if err := checkCertificate(&cfg, with.Origin, logger); err != nil {
 		return err
 	}
+
 	listeners, err := listenAll(&cfg, logger)
 	if errors.Is(err, errPortInUse) && cfg.Cluster.Nodes != "" {
 		return fmt.Errorf("%w; or is node %s started already, and cluster.node of this one wrong?", err, cfg.Cluster.Node)
@@ -164,6 +166,7 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 		}
 	}
 	notifySystemd(systemd.SdNotifyReady, logger)
+
 	var failure error
 	select {
 	case <-ctx.Done():
@@ -175,7 +178,9 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 		}
 	case failure = <-s.served:
 	}
+
 	notifySystemd(systemd.SdNotifyStopping, logger)
+	// The drain outlives ctx. It is cut short by a second signal, or by a failure.
 	patience, done := context.WithCancel(context.WithoutCancel(ctx))
 	defer done()
 	patience, release := signal.NotifyContext(patience, os.Interrupt, syscall.SIGTERM)
@@ -229,8 +234,10 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 			return nil, errors.Join(err, store.Close())
 		}
 	}
+
 	s := &coordinatorServer{
-		cfg: cfg, address: address, logger: logger, store: store, storePlace: opened.Place, peers: peers.New(logger), certificates: certificates, programs: known,
+		cfg: cfg, address: address, logger: logger, store: store, storePlace: opened.Place,
+		peers: peers.New(logger), certificates: certificates, programs: known,
 		served: make(chan error, len(listeners)), origin: with.Origin, configured: with.Warnings, callbacks: callbacks,
 		hazards: hazards.New(logger, time.Now),
 	}
@@ -243,6 +250,7 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 	}
 	s.accounts = s.openAccounts()
 	s.openGateway()
+
 	background := s.start(ctx, listeners)
 	s.work.Go(func() { s.api.RecordActivity(background) })
 	if with.Follow != nil {
@@ -276,7 +284,8 @@ func (s *coordinatorServer) openGateway() {
 func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address string) error {
 	cfg := &s.cfg
 	base := coordinator.Config{
-		Store: s.store, Sole: opened.Sole, Dispatcher: dispatcher{s.peers, s}, Address: addressInXIDs(address), WorkerID: opened.WorkerID, Worker: opened.Worker, Logger: s.logger,
+		Store: s.store, Sole: opened.Sole, Dispatcher: dispatcher{s.peers, s}, Address: addressInXIDs(address),
+		WorkerID: opened.WorkerID, Worker: opened.Worker, Logger: s.logger,
 		AnswerTimeout: cfg.AnswerTimeout, Current: &s.machine, Recorder: s.openHistory(&opened), Hazards: s.hazards,
 		Aliases: s.peers.Aliases, RememberDatabase: s.peers.RememberDatabase, NoteTables: s.peers.NoteTables,
 	}
@@ -301,7 +310,8 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 	}
 	if s.nodes != nil {
 		s.mesh = cluster.New(cluster.Config{
-			Address: address, Name: cfg.Cluster.Node, Nodes: s.nodes, Peers: s.peers, Requests: limited{s.here, s}, Logger: s.logger, AnswerTimeout: cfg.AnswerTimeout,
+			Address: address, Name: cfg.Cluster.Node, Nodes: s.nodes, Peers: s.peers,
+			Requests: limited{s.here, s}, Logger: s.logger, AnswerTimeout: cfg.AnswerTimeout,
 			Dial: nodeDialer(s.certificates), ServesHTTP: cfg.HTTP.Allow != "",
 		})
 	}
@@ -327,7 +337,7 @@ func (s *coordinatorServer) missesKeepAlives() bool {
 	return ok && store.BesideJava() || s.mesh != nil && s.mesh.MissesKeepAlives()
 }
 
-// dispatcher sends phase-two requests to the connected clients, including those of other nodes.
+// dispatcher sends phase-two requests to the connected clients, including the clients of other nodes.
 type dispatcher struct {
 	*peers.Registry
 	server *coordinatorServer

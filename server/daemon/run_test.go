@@ -22,9 +22,9 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-const patience = 60 * time.Second // only a hang takes it
+const patience = 60 * time.Second // only a test that hangs reaches this timeout
 
-// brokenStore fails when the test says so.
+// brokenStore reports a permanent failure when the test closes its channel.
 type brokenStore struct {
 	*memory.Store
 	failed chan struct{}
@@ -33,7 +33,7 @@ type brokenStore struct {
 func (b *brokenStore) Failed() <-chan struct{} { return b.failed }
 func (b *brokenStore) Err() error              { return errors.New("input/output error") }
 
-// run starts a server on the store, and returns when it serves.
+// run starts a server on the store, and returns once the server is serving.
 func run(ctx context.Context, t *testing.T, store Store, adjust ...func(*config.Config)) (ended chan error) {
 	cfg := config.Default()
 	cfg.Listen = "127.0.0.1:0"
@@ -53,7 +53,7 @@ func run(ctx context.Context, t *testing.T, store Store, adjust ...func(*config.
 	return ended
 }
 
-// A server whose disk fails ends, with an error, so that somebody looks.
+// A server whose disk fails exits with an error, so that an operator notices.
 func TestServerEndsWhenItsStoreFails(t *testing.T) {
 	store := &brokenStore{memory.New(), make(chan struct{})}
 	ended := run(t.Context(), t, store)
@@ -66,7 +66,7 @@ func TestServerEndsWhenItsStoreFails(t *testing.T) {
 	}
 }
 
-// busyStore does not answer at first.
+// busyStore is unavailable at first.
 type busyStore struct {
 	brokenStore
 	asked atomic.Int64
@@ -115,7 +115,7 @@ func TestServerListensOnThePortsThatAreFree(t *testing.T) {
 	}
 }
 
-// hangingStore never completes a write. Close fails the pending one, but only once mayClose is closed.
+// hangingStore never completes a write. Close fails the pending write, but only once mayClose is closed.
 type hangingStore struct {
 	brokenStore
 	pending  chan func(error)

@@ -98,7 +98,7 @@ func (s *coordinatorServer) handOver(ctx context.Context) {
 }
 
 // stopServing stops all components except the store, in reverse order of their start. If ctx ends first, it does not
-// wait for the requests in progress. Decisions that those requests have made are durable all the same.
+// wait for the requests in progress. Decisions that these requests have made are still durable.
 func (s *coordinatorServer) stopServing(ctx context.Context) {
 	s.readiness.stopping.Store(true)
 	if s.announcement != nil {

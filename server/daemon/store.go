@@ -28,7 +28,7 @@ type Store interface {
 // Opened holds an open store, and the facts about it that the server needs.
 type Opened struct {
 	Store Store
-	// WorkerID distinguishes the ids that this node generates from those of other nodes.
+	// WorkerID distinguishes the ids that this node generates from the ids of other nodes.
 	WorkerID int
 	// Worker, if not nil, is used instead of WorkerID. It is for stores in which the worker id can change.
 	Worker func() int

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// systemd hears when the server serves, and when it has begun to stop.
+// The server notifies systemd when it is ready, and when it begins to stop.
 func TestSystemdIsTold(t *testing.T) {
 	dir, err := os.MkdirTemp("", "qiao") // a socket's path must be short
 	require.NoError(t, err)
@@ -48,5 +48,5 @@ func TestSystemdIsTold(t *testing.T) {
 	require.Equal(t, "READY=1", next())
 	stop()
 	require.Equal(t, "STOPPING=1", next())
-	<-ended // its store says that it is broken
+	<-ended // ignore the error, because this store always reports that it is broken
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/move"
 )
 
-// undoDays returns the age in days above which resource managers may delete undo records. told is false if the age
-// could not be determined, and no deletion must be requested.
+// undoDays returns the age in days above which resource managers may delete undo records. ok is false if the age could
+// not be determined, and no deletion must be requested.
 //
 // Every node of a cluster sends the deletion request to its own clients, because a resource may have no client that is
 // connected to the leader.
@@ -41,8 +41,8 @@ type scanner func(ctx context.Context, after int64, f func(storage.State) bool) 
 // exceed the age of every open transaction. A transaction may wait a long time for an operator or for a stopped
 // service. If its undo records were deleted, its rollback would seem to succeed without undoing anything.
 //
-// The scan may miss transactions that began after the time complete, so that time counts as the start of a transaction
-// too. told is false if the scan fails.
+// The scan may miss transactions that began after completeUntil, so that time counts as the start of a transaction too.
+// ok is false if the scan fails.
 func undoDaysOf(ctx context.Context, scan scanner, setting int, complete time.Time) (days int16, told bool) {
 	oldest := complete.Round(0) // Use the wall clock, which keeps running while the machine is suspended.
 	err := scan(ctx, 0, func(s storage.State) bool {

@@ -42,7 +42,8 @@ func TestUndoRecordsOfOpenTransactionsStay(t *testing.T) {
 	require.False(t, told, "it is not known what is open")
 }
 
-// The clients of a resource may all be connected to followers. A follower that was away must not go by what it had then.
+// The clients of a resource may all be connected to followers. A follower that was down must catch up before it says
+// which undo records may be deleted.
 func TestEveryNodeOfAClusterTellsWhichUndoRecordsMayGo(t *testing.T) {
 	names := []string{"a", "b", "c"}
 	configs := map[string]config.Config{}
@@ -90,13 +91,13 @@ func TestEveryNodeOfAClusterTellsWhichUndoRecordsMayGo(t *testing.T) {
 	require.Eventually(t, func() bool {
 		return slices.ContainsFunc(names[:2], func(name string) bool {
 			err := servers[name].store.Apply(t.Context(), old)
-			return err == nil || errors.Is(err, storage.ErrMoved) // by an earlier attempt
+			return err == nil || errors.Is(err, storage.ErrMoved) // an earlier attempt has succeeded
 		})
 	}, patience, 10*time.Millisecond)
 	start("c")
 	for _, name := range slices.Backward(names) {
 		var days int16
-		require.Eventually(t, func() (told bool) { // a leader tells nothing while another node may lead
+		require.Eventually(t, func() (told bool) { // a leader gives no result while another node may lead
 			days, told = servers[name].undoDays(t.Context())
 			return told
 		}, patience, 10*time.Millisecond, "node %s", name)

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// What will keep a server from its work is told before it does.
+// The server warns about a problem before the problem stops its work.
 func TestWarnings(t *testing.T) {
 	s := &coordinatorServer{cfg: config.Default(), address: "10.0.0.1:8091", peers: peers.New(slog.New(slog.DiscardHandler))}
 	s.cfg.Data = t.TempDir()

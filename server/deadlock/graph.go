@@ -86,7 +86,8 @@ func (g *Graph) path(from, to string, now int64, withOptional bool) []Wait {
 	if len(g.waits[from]) == 0 {
 		return nil
 	}
-	// This is a breadth-first search. came maps each transaction to the wait through which the search first reached it.
+	// This is a breadth-first search. reachedBy maps each transaction to the wait through which the search first
+	// reached it.
 	came := map[string]Wait{from: {}}
 	for next := []string{from}; len(next) > 0; next = next[1:] {
 		for _, w := range g.waits[next[0]] {
@@ -103,7 +104,7 @@ func (g *Graph) path(from, to string, now int64, withOptional bool) []Wait {
 	return nil
 }
 
-// chain reconstructs the path that the search in path has found, by following came backwards.
+// tracePath reconstructs the path that the search in findPath has found, by following reachedBy backwards.
 func chain(came map[string]Wait, from, to string) []Wait {
 	var back []Wait
 	for at := to; at != from; at = came[at].Waiter {

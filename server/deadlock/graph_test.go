@@ -43,7 +43,7 @@ func TestAWaitEnds(t *testing.T) {
 	}
 }
 
-// Whatever waits there are, the remembered ones have no cycle, and a refused one closes one.
+// For random waits, the graph never contains a cycle, and every refused wait would close a cycle.
 func TestNoCycleIsRemembered(t *testing.T) {
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))

@@ -9,9 +9,9 @@ import (
 const (
 	// admitInterval is how often waiting begins are admitted.
 	admitInterval = 5 * time.Millisecond
-	// The target delay is admissionControl.bound divided by targetDelayDivisor, for example 12.5 ms for a bound of 150
-	// ms. It is the queueing delay of a server that is busy but not overloaded. While some begins are being refused,
-	// the admitted begins wait about this long.
+	// The target delay is admissionControl.latencyBound divided by targetDelayDivisor, for example 12.5 ms for a bound
+	// of 150 ms. It is the queueing delay of a server that is busy but not overloaded. While some begins are being
+	// refused, the admitted begins wait about this long.
 	targetDelayDivisor = 12
 	// overloadCooldown is the time after the last refusal at which begins may again wait for the full bound.
 	overloadCooldown = 200 * time.Millisecond
@@ -52,7 +52,7 @@ const (
 // behind an application that begins many.
 //
 // Seata's clients do not retry a refused begin, so a refusal fails their user's request. Their begins may therefore
-// wait out a burst or a stall, and are refused only once the overload has proved to last. See absorbs.
+// wait out a burst or a stall, and are refused only once the overload has proved to last. See treatsAsBurst.
 type admissionControl struct {
 	// storeDelay returns the queueing delay in the store. It is nil if the store has no queue.
 	storeDelay func() time.Duration
@@ -74,9 +74,9 @@ type admissionControl struct {
 	delay     time.Duration // smoothed queueing delay
 	stall     time.Duration // length of the recent stall; decays over time
 	refused   time.Time     // time of the last refusal
-	// reported is the time of the last refusal of a queued begin. It limits logging.
+	// lastQueuedRefusal is the time of the last refusal of a queued begin. It limits logging.
 	reported time.Time
-	// shed is the time of the last refusal of a begin that its client does not retry.
+	// lastFinalRefusal is the time of the last refusal of a begin that its client does not retry.
 	shed       time.Time
 	rate       float64 // transactions ended per second, averaged over rateWindow
 	steadyRate float64 // the same, averaged over ten times as long
@@ -118,7 +118,7 @@ func newAdmissionControl(bound time.Duration, behind func() time.Duration) *admi
 	return &admissionControl{bound: bound, storeDelay: behind, queues: make(map[origin]*beginQueue)}
 }
 
-// set changes the bound and the backlog.
+// configure changes the latency bound and the maximum backlog.
 func (p *admissionControl) set(bound time.Duration, backlog int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -143,7 +143,7 @@ func (p *admissionControl) read(waited time.Duration, now time.Time) {
 // requestStarted records the start of a request other than a begin.
 func (p *admissionControl) requestStarted() { p.inFlight.Add(1) }
 
-// requestDone records that a request reported to requestStarted has finished after the duration d. ends says whether
+// requestDone records that a request reported to requestStarted has finished after the duration d. endedTx says whether
 // the request ended its transaction.
 func (p *admissionControl) requestDone(d time.Duration, now time.Time, ends bool) {
 	if p.inFlight.Add(-1) < maxSavedTokens {
@@ -171,7 +171,7 @@ func (p *admissionControl) noRecentRefusal(now time.Time) bool {
 	return now.Sub(p.refused) > overloadCooldown
 }
 
-// absorbs reports whether the begins in queue l are treated as a temporary burst, and so must not be refused. This
+// treatsAsBurst reports whether the begins in queue are treated as a temporary burst, and so must not be refused. This
 // applies only to clients that do not retry. It stops applying when the backlog is full or the oldest begin has waited
 // too long. It also does not apply for burstQuiet after a refusal of a non-retrying client.
 func (p *admissionControl) absorbs(from origin, l *beginQueue, now time.Time) bool {
@@ -215,6 +215,7 @@ func (p *admissionControl) admit(from origin, now time.Time, begin func(now bool
 		p.queues[from] = l
 	}
 	if len(l.waiting) == 0 {
+		// An application gets no credit for the time in which its queue was empty.
 		l.tag = max(l.tag, p.served)
 	}
 	if !calm && len(l.waiting) >= p.queueLimit() && !p.absorbs(from, l, now) {
@@ -226,6 +227,8 @@ func (p *admissionControl) admit(from origin, now time.Time, begin func(now bool
 	if p.queued > 1 {
 		return waits
 	}
+
+	// This is the only queued begin, so the ticks start now.
 	p.tickedAt = now
 	if calm {
 		p.since = now
@@ -248,6 +251,8 @@ func (p *admissionControl) sample(now time.Time) {
 		return
 	}
 	p.sampledAt = now
+
+	// The queueing delay is the sum of the waits for a CPU, for reading a request, and for the store.
 	delay := p.late
 	if reads := p.reads.Swap(0); reads > 0 {
 		delay += time.Duration(p.waited.Swap(0) / reads)
@@ -257,6 +262,8 @@ func (p *admissionControl) sample(now time.Time) {
 	}
 	p.delay = (p.delay + delay) / 2
 	p.stall = min(max(time.Duration(p.stalled.Swap(0)), p.stall-since/2), maxStall)
+
+	// The rates are moving averages of the transactions that end per second.
 	ended := float64(p.ended.Swap(0))
 	seconds := min(since, time.Second).Seconds()
 	p.freed += ended

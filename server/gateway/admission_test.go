@@ -11,49 +11,51 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// offered is what one application asks for.
+// workload describes the load that one application generates, and collects the results.
 type offered struct {
 	application string
-	java        bool                           // it does not retry a refused begin
-	rate        func(at time.Duration) float64 // transactions a second; those of callers if nil
-	burst       int                            // that many at once, after five seconds
-	callers     int                            // each begins the next transaction when its last one has ended
+	java        bool                           // the client does not retry a refused begin
+	rate        func(at time.Duration) float64 // transactions per second; nil if only callers or burst generate load
+	burst       int                            // number of transactions that arrive together after five seconds
+	callers     int                            // number of callers that each begin a transaction when their previous one has ended
 	took        []took
 	refused     []time.Duration
 }
 
-// took is a transaction: when it was wanted, and how long it was until the last answer.
+// timing holds the time at which a transaction was requested, and its latency until the last response.
 type took struct{ wanted, whole time.Duration }
 
-// machine is a server that works on one request after the other, in the order in which they came.
+// serverModel describes a simulated server that handles one request at a time, in order of arrival.
 type machine struct {
-	cost  time.Duration                              // of a transaction, in its four requests
-	store time.Duration                              // the same for the store, which works beside
-	away  func(at time.Duration) time.Duration       // until when the store does not answer
-	far   func(at time.Duration) time.Duration       // how long answers are under way from the store
-	still func(at, used time.Duration) time.Duration // until when the server stands still, after it has worked for so long
-	think time.Duration                              // of clients, before each further request
+	cost  time.Duration                              // CPU time of a transaction, spread over its four requests
+	store time.Duration                              // the store's time for a transaction; the store works in parallel
+	away  func(at time.Duration) time.Duration       // returns the time until which the store does not respond
+	far   func(at time.Duration) time.Duration       // returns the network latency of the store's responses
+	still func(at, used time.Duration) time.Duration // returns the time until which the server stalls, given the CPU time used so far
+	think time.Duration                              // the clients' pause before each further request
 }
 
-// refusalCost is the part of a transaction's cost that a refused one takes.
+// refusalCost is the cost of a refused begin, as a fraction of the cost of a whole transaction.
 const refusalCost = 0.05
 
+// event is a step of the simulation that is scheduled for the time at.
 type event struct {
 	at     time.Duration
 	kind   int
 	by     *offered
-	wanted time.Duration // the transaction
-	came   time.Duration // the request
-	n      int           // which of its requests, from 1; 0 is a refusal
-	begins bool          // it has waited to begin, and does
+	wanted time.Duration // when the transaction was requested
+	came   time.Duration // when this request arrived
+	n      int           // number of the request within its transaction, from 1; 0 for a begin that is refused or queued
+	begins bool          // the begin was queued and has now been admitted
 }
 
+// Kinds of event.
 const (
-	wanted = iota // a new transaction
-	arrives
-	free // the server is
-	answered
-	turns
+	wanted   = iota // a client wants a new transaction
+	arrives         // a request reaches the server
+	free            // the server has finished its work on a request
+	answered        // the response to a request is ready
+	turns           // admission control ticks
 )
 
 type events []event
@@ -68,7 +70,7 @@ func (e *events) Pop() any {
 	return last
 }
 
-// serving is a machine at work.
+// simulation is the state of a running serverModel.
 type serving struct {
 	machine
 	admission    *admissionControl
@@ -83,7 +85,7 @@ type serving struct {
 
 func at(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 
-// serve has applications ask for transactions until end, and ends all that began.
+// serve simulates the workloads. They request transactions until end, and all transactions that began are completed.
 func (m machine) serve(bound, end time.Duration, all ...*offered) {
 	s := &serving{machine: m, end: end, random: rand.New(rand.NewPCG(1, 2))}
 	s.admission = newAdmissionControl(bound, s.behind)
@@ -123,7 +125,7 @@ func (m machine) serve(bound, end time.Duration, all ...*offered) {
 	}
 }
 
-// behind is how long the store's queue is.
+// storeDelay returns the time that the store needs for its queue.
 func (s *serving) behind() time.Duration {
 	if s.store == 0 {
 		return 0
@@ -139,7 +141,7 @@ func (s *serving) want(o *offered, after time.Duration) {
 	}
 }
 
-// work has the server turn to the next request, if it is free.
+// work makes the server handle the next request, unless it is busy.
 func (s *serving) work(now time.Duration) {
 	if s.busy || len(s.waiting) == 0 {
 		return
@@ -169,7 +171,7 @@ func (s *serving) work(now time.Duration) {
 		}
 	}
 	if e.n == 0 {
-		cost = time.Duration(float64(s.cost) * refusalCost / 2) // a half to read it, and a half to refuse or begin it
+		cost = time.Duration(float64(s.cost) * refusalCost / 2) // Reading the begin costs one half, and refusing or admitting it the other.
 	}
 	s.used += cost
 	s.add(event{at: now + cost, kind: free})
@@ -190,7 +192,7 @@ func (s *serving) work(now time.Duration) {
 	s.add(event{at: done, kind: answered, by: e.by, wanted: e.wanted, came: e.came, n: e.n})
 }
 
-// turn has transactions begin that wait.
+// tick runs one tick of admission control, which admits or refuses queued begins.
 func (s *serving) turn(e event) {
 	if s.still != nil {
 		if until := s.still(e.at, s.used); until > e.at {
@@ -211,7 +213,7 @@ func (s *serving) turn(e event) {
 	s.work(e.at)
 }
 
-// begin goes on with a transaction that has waited.
+// begin continues a transaction whose begin was queued, and has now been admitted or refused.
 func (s *serving) begin(e event, now bool) {
 	e.came = s.now
 	e.begins = now
@@ -222,7 +224,7 @@ func (s *serving) begin(e event, now bool) {
 	s.waiting = slices.Insert(s.waiting, 0, e)
 }
 
-// refuse tells the client, who comes again if it is a caller.
+// refuse records a refusal. If the workload has callers, the refused caller retries after the backoff.
 func (s *serving) refuse(e event) {
 	e.by.refused = append(e.by.refused, e.wanted)
 	if e.by.callers > 0 && s.now < s.end {
@@ -244,7 +246,7 @@ func (s *serving) answer(e event) {
 	s.add(event{at: e.at + s.think, kind: arrives, by: e.by, wanted: e.wanted, came: e.at + s.think, n: e.n + 1})
 }
 
-// quantile is of those transactions that were wanted in a time.
+// quantile returns the q-quantile of the latencies of the transactions that were requested between from and to.
 func (o *offered) quantile(q float64, from, to time.Duration) time.Duration {
 	var all []time.Duration
 	for _, t := range o.took {
@@ -256,7 +258,7 @@ func (o *offered) quantile(q float64, from, to time.Duration) time.Duration {
 	return all[int(q*float64(len(all)-1))]
 }
 
-// rises is a rate that changes after two seconds.
+// rises returns a rate that changes from before to after at two seconds.
 func rises(before, after float64) func(time.Duration) float64 {
 	return func(at time.Duration) float64 {
 		if at < 2*time.Second {
@@ -268,7 +270,7 @@ func rises(before, after float64) func(time.Duration) float64 {
 
 func steadily(rate float64) func(time.Duration) float64 { return rises(rate, rate) }
 
-// quota is a part of each period of a processor's time.
+// cpuQuota models a CPU limit: in each period, the server stalls once it has used the CPU time part.
 func quota(period, part time.Duration) func(at, used time.Duration) time.Duration {
 	var in, before time.Duration
 	return func(at, used time.Duration) time.Duration {
@@ -283,7 +285,7 @@ func quota(period, part time.Duration) func(at, used time.Duration) time.Duratio
 	}
 }
 
-// pause stands still from five seconds on.
+// pause models a stall of the given length that starts after five seconds.
 func pause(length time.Duration) func(at time.Duration) time.Duration {
 	return func(at time.Duration) time.Duration {
 		if at > 5*time.Second && at < 5*time.Second+length {
@@ -295,8 +297,8 @@ func pause(length time.Duration) func(at time.Duration) time.Duration {
 
 const testBound = 150 * time.Millisecond
 
-// A server that is asked for three times what it can do ends as much as it can, and those that it takes are nearly as
-// quick as ever, from the beginning on. Who asks for little gets all of it.
+// A server that gets three times the load that it can handle must keep its throughput. From the start, the admitted
+// transactions must be nearly as fast as usual. An application with a small load must be served almost completely.
 func TestThreeTimesTooMuch(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -335,14 +337,14 @@ func TestThreeTimesTooMuch(t *testing.T) {
 				assert.Less(t, o.quantile(0.5, 2*time.Second, end), clients+150*time.Millisecond, o.application)
 				assert.Less(t, o.quantile(0.99, 2*time.Second, end), clients+220*time.Millisecond, o.application)
 			}
-			refused := test.most * max(0, test.times-1) * refusalCost // which takes its part
+			refused := test.most * max(0, test.times-1) * refusalCost // the capacity that is spent on refusals
 			assert.Greater(t, float64(ended), 0.9*(test.most-refused)*10)
 			assert.LessOrEqual(t, len(modest.refused), len(modest.took)/20)
 		})
 	}
 }
 
-// Neither a server with much to do, nor one that is slow for other reasons, refuses anything.
+// A server must refuse nothing if it is merely busy, or slow for a reason other than overload.
 func TestNoOverload(t *testing.T) {
 	const end = 12 * time.Second
 	const quick, slow = time.Millisecond, 10 * time.Millisecond
@@ -376,7 +378,8 @@ func TestNoOverload(t *testing.T) {
 	}
 }
 
-// One request may take long because it waits for a row, or for a service. That does not have others wait in an overload.
+// A single request may take long because it waits for a row or a service. This must not count as a stall, which would
+// make begins wait longer in an overload.
 func TestOverloadAfterALongRequest(t *testing.T) {
 	p := newAdmissionControl(testBound, func() time.Duration { return time.Hour })
 	p.requestStarted()
@@ -391,8 +394,8 @@ func TestOverloadAfterALongRequest(t *testing.T) {
 	assert.Greater(t, refused, 900)
 }
 
-// The clock leaps when a machine was suspended or its time is set: what is read then seems to have waited for hours. A server
-// that is overloaded afterwards refuses nevertheless.
+// The clock jumps when a machine is suspended or its time is set. Data that is read then seems to have waited for
+// hours. If the server is overloaded afterwards, it must still refuse begins.
 func TestOverloadAfterALeapOfTheClock(t *testing.T) {
 	p := newAdmissionControl(testBound, func() time.Duration { return time.Hour })
 	p.read(0, at(0))
@@ -408,7 +411,7 @@ func TestOverloadAfterALeapOfTheClock(t *testing.T) {
 	assert.Positive(t, refused)
 }
 
-// Java clients do not retry, so nothing that passes within seconds may fail their begins.
+// Java clients do not retry, so a burst or stall that ends within seconds must not fail their begins.
 func TestJavaWaitsOutBurstsAndStalls(t *testing.T) {
 	quick := machine{cost: time.Millisecond}
 	slowStore := machine{cost: 500 * time.Microsecond, store: 4 * time.Millisecond}
@@ -443,7 +446,8 @@ func TestJavaWaitsOutBurstsAndStalls(t *testing.T) {
 	}
 }
 
-// An overload that lasts is shed for Java clients, too, and other applications do not wait behind their backlog.
+// In a lasting overload, the begins of Java clients are refused too. Other applications must not wait behind their
+// backlog.
 func TestJavaInALastingOverload(t *testing.T) {
 	const settled, end = 12 * time.Second, 20 * time.Second
 	greedy := &offered{application: "greedy", java: true, rate: rises(500, 3000)}

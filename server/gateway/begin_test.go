@@ -14,10 +14,10 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// Where the store is far behind, some new transactions begin and the others are refused. Each is answered once, and requests of
-// transactions that have begun go on.
+// If the store is far behind, some new transactions begin and the others are refused. Each begin gets exactly one
+// response, and the requests of open transactions are still served.
 func TestNewTransactionsOfAnOverloadedServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // in real time all may begin, if the server stands still for long enough
+	synctest.Test(t, func(t *testing.T) { // In real time, a long enough stall of the server could let all transactions begin.
 		pipes := newHandoff()
 		w := newWorldOn(t, pipes, func(c *Config) {
 			c.MaxRequests = 1000
@@ -60,7 +60,7 @@ func TestNewTransactionsOfAnOverloadedServer(t *testing.T) {
 
 		c.send(frame.Request, 1000, &protocol.GlobalBegin{Name: "order"}, nil)
 		go func() { _, _ = io.Copy(io.Discard, c) }()
-		w.end() // nobody waits for ever
+		w.end() // A queued begin must not block the shutdown.
 	})
 }
 

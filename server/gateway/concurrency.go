@@ -43,7 +43,7 @@ func (a *concurrencyLimit) release() {
 type limitedConn struct {
 	net.Conn
 	timed *timedReader // nil if the system does not report when data arrived
-	// leave frees the slot. It is safe to call more than once.
+	// release frees the slot. It is safe to call more than once.
 	leave func()
 }
 

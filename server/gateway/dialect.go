@@ -33,7 +33,7 @@ func exceptionFor(v peers.Version, code protocol.ExceptionCode) protocol.Excepti
 	case code != protocol.ExceptionLockKeyConflictFailFast || v >= versionRaft:
 		return code
 	case v >= versionFailFast:
-		return code - 1
+		return code - 1 // Before 2.0, LockKeyConflictFailFast was 19 instead of 20.
 	default: // The client then retries, as it did with coordinators of its own version.
 		return protocol.ExceptionLockKeyConflict
 	}

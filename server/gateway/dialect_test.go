@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
-// The numbers are those of the clients' own TransactionExceptionCode: where
-// LockKeyConflictFailFast stands, and whether it exists.
+// The expected numbers come from the enum TransactionExceptionCode of each client version. The versions differ in
+// whether LockKeyConflictFailFast exists, and in its number.
 func TestExceptionCodesAreThoseOfTheClientsVersion(t *testing.T) {
 	const conflict, failFast1, failFast2 = 2, 19, 20
 	for _, test := range []struct {
@@ -46,8 +46,8 @@ func TestExceptionCodesAreThoseOfTheClientsVersion(t *testing.T) {
 	}
 }
 
-// A node without a leader refuses every kind of request so. A client before 2.0 would take the code for a lock conflict, or
-// not read the answer.
+// A node without a leader refuses every kind of request with the code NotRaftLeader. A client before 2.0 would mistake
+// that code for a lock conflict, or fail to decode the response.
 func TestOlderClientsKnowNoLeaders(t *testing.T) {
 	for version, want := range map[string]protocol.ExceptionCode{
 		"1.4.2": protocol.ExceptionUnknown, "1.8.0": protocol.ExceptionUnknown, "2.0.0": protocol.ExceptionNotRaftLeader,
@@ -71,7 +71,8 @@ func TestOlderClientsKnowNoLeaders(t *testing.T) {
 	}
 }
 
-// A client of 1.6 takes every answer to a commit for success but 6 and 13.
+// A client of version 1.6 treats every status in the response to a commit as success, except TimeoutRollbacking (6) and
+// TimeoutRollbacked (13).
 func TestACommitThatFailedIsNoSuccessToAnyVersionThatLooks(t *testing.T) {
 	for _, test := range []struct {
 		version       string

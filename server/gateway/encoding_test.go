@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// An order is in the codec and the compressor of the client's last registration;
-// a client that allows that codec alone would drop any other.
+// A phase-two request must use the codec and the compressor of the client's latest registration. A client that allows
+// only that codec would drop a request in any other codec.
 func TestOrdersAreWrittenAsTheClientRegistered(t *testing.T) {
 	w := newWorld(t, nil)
 	received := make(chan rpc.Request, 10)

@@ -56,8 +56,8 @@ func TestHeartbeatNeedsNoRegistration(t *testing.T) {
 	require.EqualValues(t, 9, f.ID)
 }
 
-// TM and RM share a connection; the peers recognise each other only when the
-// client says so.
+// A transaction manager and a resource manager can share a connection. The server uses Qiao's extensions only if the
+// client announces them.
 func TestRegistration(t *testing.T) {
 	for _, qiao := range []bool{false, true} {
 		t.Run(fmt.Sprint("qiao=", qiao), func(t *testing.T) {
@@ -119,8 +119,8 @@ func TestTooManyResourcesAreRefused(t *testing.T) {
 
 const mergedParts = 5
 
-// inReverse answers all parts of a merged request once the last has come, the
-// last one first. The answer to part i has status i.
+// inReverse returns a handler that waits for all parts of a merged request, and then responds to them in reverse order.
+// The response to part i has status i.
 func inReverse() func(coordinator.Caller, protocol.Message, map[string]string, coordinator.Replier) bool {
 	var replies []func()
 	return func(_ coordinator.Caller, m protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
@@ -139,8 +139,8 @@ func inReverse() func(coordinator.Caller, protocol.Message, map[string]string, c
 	}
 }
 
-// Answers that come in another order than the requests reach their places, in
-// the form that the client's version reads.
+// Responses that are ready in a different order than their requests must be matched to the right requests, and sent in
+// the form that the client's version understands.
 func TestMergedAnswersInReverse(t *testing.T) {
 	for _, test := range []struct {
 		version string
@@ -175,7 +175,7 @@ func TestMergedAnswersInReverse(t *testing.T) {
 	}
 }
 
-// requireAnswers reads the answers of inReverse in the form that is wanted.
+// requireAnswers reads the responses of inReverse, and checks that they have the form want.
 func requireAnswers(c *client, want protocol.TypeCode) {
 	c.t.Helper()
 	f, m := c.receive()
@@ -208,7 +208,8 @@ func requireAnswers(c *client, want protocol.TypeCode) {
 	}
 }
 
-// A commit that waits for its services holds back none of the requests that came with it, where the client can read their answers before.
+// A commit that waits for its services must not delay the other requests that were merged with it, if the client's
+// version accepts separate responses.
 func TestMergedAnswersDoNotWaitForEachOther(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.BatchResponses = true })
 	slow := make(chan coordinator.Replier, 1)
@@ -238,7 +239,8 @@ func TestMergedAnswersDoNotWaitForEachOther(t *testing.T) {
 	}
 }
 
-// The Java consumer of a TCC service registers its branches up to 2.0. Only the provider can end them, which is another application, mostly.
+// Up to Seata 2.0, the Java consumer of a TCC service registers the branches. Only the provider, which is usually
+// another application, can commit or roll them back.
 func TestABranchOfAnotherApplicationsAction(t *testing.T) {
 	w := newWorld(t, nil)
 	clients := make(chan string, 1)
@@ -280,7 +282,7 @@ func TestEmptyMergedIsAnswered(t *testing.T) {
 	require.Empty(t, m.(*protocol.MergedResult).Messages)
 }
 
-// An application that has as many requests under way as it may does not keep others from theirs.
+// An application that has reached its limit of requests in progress must not block the requests of other applications.
 func TestOneApplicationHasItsShare(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.MaxApplicationRequests = 1 })
 	held := make(chan coordinator.Replier, 2)
@@ -304,7 +306,8 @@ func TestOneApplicationHasItsShare(t *testing.T) {
 	require.EqualValues(t, 2, f.ID)
 }
 
-// Over the limit a request fails at once, and so tells; the next finds room.
+// A request beyond the limit fails immediately, and the response gives the reason. Once a slot is free, the next
+// request is served.
 func TestOverload(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.MaxRequests = 1 })
 	held := make(chan coordinator.Replier, 1)
@@ -351,8 +354,7 @@ func TestTooManyConnections(t *testing.T) {
 	require.Eventually(t, func() bool { return strings.Count(w.log.String(), "too many connections") == 2 }, patience, time.Millisecond)
 }
 
-// Bytes that cannot be read end their connection, name the cause in the log,
-// and harm nobody else.
+// A frame that cannot be decoded closes its connection, and the cause is logged. Other connections are not affected.
 func TestBadFrames(t *testing.T) {
 	w := newWorld(t, nil)
 	other := w.dial()
@@ -396,7 +398,7 @@ func TestBadFrames(t *testing.T) {
 	other.receive()
 }
 
-// Answers that were given before Close reach their clients.
+// Responses that the coordinator gave before Close must reach their clients.
 func TestCloseFlushes(t *testing.T) {
 	w := newWorld(t, nil)
 	const requests = 500
@@ -433,7 +435,7 @@ func TestStopKeepsConnections(t *testing.T) {
 	c.receive()
 }
 
-// A client that does not read keeps nobody from stopping for longer than told.
+// A client that does not read its responses must not delay Close beyond the deadline of its context.
 func TestCloseGivesUpOnAClientThatDoesNotRead(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()

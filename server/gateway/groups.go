@@ -82,7 +82,7 @@ func (s *Server) removeGroup(w http.ResponseWriter, r *http.Request) {
 	s.putGroup(w, r, "remove", storage.Group.Gone)
 }
 
-// putGroup implements addGroup and removeGroup. note builds the note to store, and verb names the operation in
+// putGroup implements addGroup and removeGroup. makeNote builds the note to store, and verb names the operation in
 // messages.
 func (s *Server) putGroup(w http.ResponseWriter, r *http.Request, verb string, note func(storage.Group) storage.Note) {
 	name := r.URL.Query().Get("vGroup")
@@ -137,6 +137,7 @@ func checkGroupName(name string) error {
 	return nil
 }
 
+// writeGroupResult writes the response of a group endpoint in Seata's format. err is nil for a success.
 func answerGroups(w http.ResponseWriter, code int, list []groupMapping, err error) {
 	result := groupResult{Code: fmt.Sprint(code), Message: "success", Success: err == nil, Data: list}
 	if err != nil {

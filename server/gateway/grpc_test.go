@@ -21,7 +21,7 @@ import (
 
 const sendRequest = "/org.apache.seata.protocol.protobuf.SeataService/sendRequest"
 
-// untouched leaves messages as they are.
+// rawCodec is a gRPC codec that passes the bytes of messages through unchanged.
 type untouched struct{}
 
 func (untouched) Marshal(v any) ([]byte, error) { return v.([]byte), nil }
@@ -31,7 +31,7 @@ func (untouched) Unmarshal(b []byte, v any) error {
 }
 func (untouched) Name() string { return "proto" }
 
-// channel is a stream of a client of the gRPC library.
+// channel is a client stream of the gRPC library.
 type channel struct {
 	grpc.ClientStream
 	t *testing.T
@@ -54,7 +54,7 @@ func (w *world) channel(conn *grpc.ClientConn) *channel {
 	return &channel{s, w.t}
 }
 
-// envelope is a GrpcMessageProto.
+// envelope encodes Seata's GrpcMessageProto.
 func envelope(kind byte, id int32, body []byte) []byte {
 	b := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), uint64(id))
 	b = protowire.AppendVarint(protowire.AppendTag(b, 2, protowire.VarintType), uint64(kind))
@@ -71,7 +71,7 @@ func (c *channel) send(kind byte, id int32, m protocol.Message) {
 	require.NoError(c.t, c.SendMsg(envelope(kind, id, body)))
 }
 
-// receive returns the id and the message of the next answer or order.
+// receive returns the id and the message of the next response or phase-two request.
 func (c *channel) receive() (id int32, m protocol.Message) {
 	c.t.Helper()
 	var b []byte
@@ -97,8 +97,8 @@ func (c *channel) receive() (id int32, m protocol.Message) {
 
 var identity = protocol.Identity{Version: "2.5.0", ApplicationID: "app", Group: "g"}
 
-// One stream is one channel: it registers, asks, and gets orders, beside another
-// of the same connection, and beside HTTP on the same port.
+// Each gRPC stream is a separate session, which registers, sends requests and receives phase-two requests. Two streams
+// can share a connection, while the same port also serves HTTP.
 func TestGRPCChannels(t *testing.T) {
 	w := newWorld(t, nil)
 	conn := w.dialGRPC()
@@ -141,7 +141,7 @@ func TestGRPCChannels(t *testing.T) {
 	require.Zero(t, w.cfg.Peers.Stats().RMs)
 }
 
-// A refused channel learns why; so does everybody when the server stops.
+// A refused stream gets a gRPC status with the reason. So does every open stream when the server stops.
 func TestGRPCStatuses(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.MaxConnections = 3 })
 	conn := w.dialGRPC()
@@ -168,8 +168,7 @@ func TestGRPCStatuses(t *testing.T) {
 	}
 }
 
-// A connection without a channel does not keep the server from stopping, nor is
-// it kept for long.
+// A gRPC connection without a stream is closed after a timeout, and does not keep the server from stopping.
 func TestGRPCConnectionWithoutAChannel(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.FirstBytesTimeout = 200 * time.Millisecond })
 	c := w.dial()

@@ -24,9 +24,10 @@ type endpoint struct {
 
 // Pseudo-roles for endpoints that need no account.
 const (
-	// monitored allows every caller, unless the path is listed in Config.Protected. Then the role Read is required.
+	// roleMonitoring allows every caller, unless the path is listed in Config.Protected. Then the role Read is
+	// required.
 	monitored operator.Role = "monitored"
-	// open means that the gateway checks nothing. Either the endpoint is public, or its handler does its own
+	// roleOpen means that the gateway checks nothing. Either the endpoint is public, or its handler does its own
 	// authorization.
 	open operator.Role = "open"
 )
@@ -124,6 +125,6 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	// An error means that the client has gone, so there is nobody to report it to.
+	// An error means that the client has disconnected, so it cannot be reported.
 	_, _ = w.Write(b)
 }

@@ -48,8 +48,15 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 		return nil
 	}
 	p := credentials.Proof{
-		Application: who.ApplicationID, Group: who.Group, Certificate: s.certificate, Token: ext.ParseHello(r.Head).Token, Signature: who.ExtraData,
-		Addresses: s.server.ownNames(s.from), Proxied: s.server.proxied(s.from), DistrustProxy: s.server.cfg.DistrustLoopback, At: time.Now(),
+		Application:   who.ApplicationID,
+		Group:         who.Group,
+		Certificate:   s.certificate,
+		Token:         ext.ParseHello(r.Head).Token,
+		Signature:     who.ExtraData,
+		Addresses:     s.server.ownNames(s.from),
+		Proxied:       s.server.proxied(s.from),
+		DistrustProxy: s.server.cfg.DistrustLoopback,
+		At:            time.Now(),
 	}
 	if s.relayed {
 		p.Signature = "" // A signature is bound to an address, and all clients of a relay share the relay's address.
@@ -142,8 +149,8 @@ func (s *Server) Refused() (all []Refused) {
 	return all
 }
 
-// note sets the identity of a session. If the session presented credentials itself and is not relayed, note also counts
-// it in s.beside. The caller must hold s.mu.
+// setIdentity sets the identity of a session. If the session presented credentials itself and is not relayed,
+// setIdentity also counts it in s.vouchers. The caller must hold s.mu.
 func (s *Server) note(ses *session, is *authenticatedProgram) {
 	s.uncount(ses)
 	ses.known.Store(is)
@@ -153,8 +160,8 @@ func (s *Server) note(ses *session, is *authenticatedProgram) {
 	}
 }
 
-// uncount removes a session from s.beside, so that it no longer vouches for other connections from its address. The
-// caller must hold s.mu.
+// stopVouching removes a session from s.vouchers, so that it no longer vouches for other connections from its address.
+// The caller must hold s.mu.
 func (s *Server) uncount(ses *session) {
 	if !ses.counted {
 		return
@@ -173,8 +180,8 @@ func (s *Server) uncount(ses *session) {
 func (s *Server) CheckPrograms() {
 	s.mu.Lock()
 	ended := make(map[*session]error)
+	// Sessions that were admitted beside another session depend on it, so check them in a second pass.
 	for _, besides := range []bool{false, true} {
-		// Sessions that were admitted beside another session depend on it, so check them last.
 		for ses := range s.sessions {
 			is := ses.known.Load()
 			if is == nil || is.principal.Beside != besides {

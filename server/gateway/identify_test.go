@@ -21,7 +21,8 @@ const (
 	freshToken = "the-token-that-replaces-it"
 )
 
-// guarded is a server that knows the application shop, by what the book says now.
+// guarded starts a server that requires credentials and knows the application "shop". The returned function replaces
+// that application's credentials.
 func guarded(t *testing.T, adjust func(*Config)) (*world, func(credentials.Program)) {
 	var book atomic.Pointer[credentials.Book]
 	list := func(p credentials.Program) {
@@ -91,7 +92,8 @@ func TestATokenAdmitsItsApplication(t *testing.T) {
 	require.Contains(t, node.Message, "wants TLS with a certificate from other nodes", "who could speak for any program")
 }
 
-// Java's resource managers present nothing: they are known beside a transaction manager.
+// Java's resource managers present no credentials. They are admitted only while an authenticated transaction manager of
+// the same application is connected from the same address.
 func TestAResourceManagerBesideItsTransactionManager(t *testing.T) {
 	w, _ := guarded(t, nil)
 	require.False(t, w.dial().registersResources())
@@ -107,8 +109,8 @@ func TestAResourceManagerBesideItsTransactionManager(t *testing.T) {
 	}, patience, 10*time.Millisecond)
 }
 
-// While a secret is replaced both are valid; then who uses the old one is disconnected, with
-// those who are known only beside it.
+// While a token is being rotated, both tokens are valid. When the old token is removed, its connections are closed. So
+// are the connections that were admitted only because of them.
 func TestReplacingAToken(t *testing.T) {
 	w, list := guarded(t, nil)
 	old := w.dial()
@@ -133,13 +135,15 @@ func TestReplacingAToken(t *testing.T) {
 	beside.closedByServer()
 }
 
-// A certificate admits its application, over gRPC too, and in every registration.
+// A certificate authenticates its application, also over gRPC, and for every registration on the connection.
 func TestACertificateAdmitsItsApplication(t *testing.T) {
 	a := testenv.NewAuthority(t)
 	server, _ := sources(a)
 	require.NoError(t, a.Authority.Issue("shop", nil, time.Hour))
 	w, _ := guarded(t, func(c *Config) { c.TLS = TLS{Config: server.Server(false)} })
-	for _, test := range []struct{ certificate, refusal string }{ // the last is admitted, and others beside it until the server sees it go
+	// The admitted case must come last, because its connection vouches for other connections until the server sees it
+	// close.
+	for _, test := range []struct{ certificate, refusal string }{
 		{"", "it presents no credentials"},
 		{"server", `the certificate of "server" is not among those`},
 		{"shop", ""},
@@ -153,7 +157,7 @@ func TestACertificateAdmitsItsApplication(t *testing.T) {
 	}
 }
 
-// All clients have the proxy's address, so one that is known cannot vouch for another.
+// All clients behind a proxy have the proxy's address, so an authenticated client must not vouch for another client.
 func TestNobodyIsKnownByAProxysAddress(t *testing.T) {
 	w, _ := guarded(t, func(c *Config) { c.DistrustLoopback = true })
 	c := w.dial()

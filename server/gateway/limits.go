@@ -55,8 +55,8 @@ type appQuota struct{ requests int }
 // quotaSweepThreshold is the number of quotas up to which unused ones are kept.
 const quotaSweepThreshold = 100
 
-// enter counts a new request of application, and returns the counter to pass to leave. The counter is nil if the
-// application has reached the limit, which enter returns too.
+// acquire counts a new request of application, and returns the counter to pass to release. The counter is nil if the
+// application has reached the limit, which acquire returns too.
 func (s *quotas) enter(application string) (one *appQuota, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,8 +144,8 @@ func (s *Server) admitRequest(id *coordinator.Caller) (in admittedRequest, refus
 	return admittedRequest{l, share}, ""
 }
 
-// busy replies to m with a failure that gives why as the reason. If the client is Qiao's, the reply also carries a
-// backoff time. busy returns false, without replying, if m is not a request.
+// replyBusy replies to m with a failure that gives why as the reason. If the client is Qiao's, the reply also carries a
+// backoff time. replyBusy returns false, without replying, if m is not a request.
 func busy(qiao bool, m protocol.Message, why string, reply coordinator.Replier) bool {
 	answer := coordinator.Failed(m, why+"; nothing was done, try again later")
 	if answer == nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// Versions from which Seata's clients accept other forms of response to a merged request. See session.merged.
+// Versions from which Seata's clients accept other forms of response to a merged request. See session.handleMerged.
 var (
 	versionBatch  = peers.NewVersion(1, 5, 0)
 	versionSingle = peers.NewVersion(2, 3, 0)
@@ -36,6 +36,8 @@ func (s *session) merged(id *peers.Identity, r rpc.Request, m *protocol.Merged) 
 		}
 		return
 	}
+
+	// Send one MergedResult when the last response is ready.
 	if len(m.Messages) == 0 {
 		s.reply(r, &protocol.MergedResult{}, nil)
 		return

@@ -59,6 +59,7 @@ type snapshot struct {
 	server      *Server
 }
 
+// ready returns 1 if the server is healthy, and otherwise 0.
 func (s *snapshot) ready() int {
 	if s.server.cfg.Health() != nil {
 		return 0

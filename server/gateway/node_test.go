@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// nodeOf registers as the other node "b" and returns the answer.
+// registerAsNode registers as the node "b", which wants to reach the node at the address meant. It returns the
+// response.
 func (c *client) nodeOf(meant string) *protocol.RegisterTMResult {
 	c.t.Helper()
 	c.send(frame.Request, 1, &protocol.RegisterTM{}, map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: meant})
@@ -33,7 +34,8 @@ func withMesh(handle func(coordinator.Caller, protocol.Message, map[string]strin
 	}
 }
 
-// What another node forwards was counted there, and is not refused here.
+// A request that another node forwards has already been counted against that node's limits, so this node must not
+// refuse it.
 func TestForwardedRequestsAreNotAdmittedTwice(t *testing.T) {
 	replies := make(chan coordinator.Replier, 2)
 	w := newWorld(t, func(cfg *Config) {
@@ -61,7 +63,8 @@ func TestForwardedRequestsAreNotAdmittedTwice(t *testing.T) {
 	require.Eventually(t, func() bool { return w.cfg.Mesh.Stats().Guests == 0 }, patience, time.Millisecond)
 }
 
-// Clients of a server that is no member of its cluster yet would wait there, and other nodes serve.
+// A server that is not a member of its cluster yet must turn clients away. They would only wait there, while other
+// nodes could serve them.
 func TestAServerOutsideOfItsClusterTakesNoClients(t *testing.T) {
 	var outside atomic.Bool
 	outside.Store(true)
@@ -78,7 +81,8 @@ func TestAServerOutsideOfItsClusterTakesNoClients(t *testing.T) {
 	c.closedByServer()
 }
 
-// A node of a cluster is known by its name, whatever the others have for its address. One of an earlier release tells no name.
+// A link identifies its target node by name, whatever address the other nodes use for it. A node of an earlier release
+// sends no name, so the address is compared instead.
 func TestWhichNodeALinkIsMeantFor(t *testing.T) {
 	w := newWorld(t, func(cfg *Config) {
 		cfg.Mesh = cluster.New(cluster.Config{Address: "a", Name: "one", Peers: cfg.Peers, Requests: cfg.Coordinator, Logger: cfg.Logger})
@@ -101,7 +105,8 @@ func TestWhichNodeALinkIsMeantFor(t *testing.T) {
 	}
 }
 
-// Clients have taken all connections. Other nodes still get in, both by their links and by their stores, and nobody else does.
+// When clients have taken all connection slots, other nodes can still open their links and their Raft connections. All
+// other connections are refused.
 func TestClientsDoNotKeepOtherNodesOut(t *testing.T) {
 	stores := make(chan net.Conn, 1)
 	w := newWorld(t, func(cfg *Config) {
@@ -126,7 +131,7 @@ func TestClientsDoNotKeepOtherNodesOut(t *testing.T) {
 	require.NotContains(t, w.log.String(), "level=WARN")
 }
 
-// A link that cannot be ends with a reason or with the connection.
+// An invalid link from another node is either refused in the response to its registration, or closed.
 func TestNodesThatAreRefused(t *testing.T) {
 	alone := newWorld(t, nil)
 	require.False(t, alone.dial().nodeOf("a").Identified)
@@ -138,10 +143,10 @@ func TestNodesThatAreRefused(t *testing.T) {
 	c.closedByServer()
 	w.eventuallyLogs(errBothClientAndNode.Error())
 	for _, m := range []protocol.Message{
-		&protocol.UndoLogDelete{},                        // no request
-		&protocol.RegisterRM{ResourceIDs: "db"},          // whose?
-		&protocol.UnregisterRM{ResourceIDs: "db"},        // whose?
-		&protocol.Merged{Messages: []protocol.Message{}}, // nodes do not merge
+		&protocol.UndoLogDelete{},                        // not a request
+		&protocol.RegisterRM{ResourceIDs: "db"},          // names no client
+		&protocol.UnregisterRM{ResourceIDs: "db"},        // names no client
+		&protocol.Merged{Messages: []protocol.Message{}}, // nodes do not merge requests
 	} {
 		node := w.dial()
 		require.True(t, node.nodeOf("a").Identified)

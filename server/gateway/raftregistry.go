@@ -46,8 +46,10 @@ type Topology struct {
 	Term   uint64
 }
 
+// leaderless reports whether the nodes need a leader, but none is known.
 func (t Topology) leaderless() bool { return !t.Shared && t.Leader == "" }
 
+// registryEndpoints lists the routes of Seata's raft registry, or nil if this server does not offer it.
 func (s *Server) registryEndpoints() []endpoint {
 	if s.cfg.Topology == nil {
 		return nil
@@ -148,7 +150,7 @@ func (s *Server) watchNodes(w http.ResponseWriter, r *http.Request) {
 			break
 		}
 		if now.Term != term || now.Leader != before.Leader || !slices.Equal(now.Nodes, before.Nodes) {
-			return
+			return // The status defaults to 200.
 		}
 	}
 	w.WriteHeader(http.StatusNotModified)

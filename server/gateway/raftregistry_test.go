@@ -97,7 +97,7 @@ func TestRaftRegistryWatch(t *testing.T) {
 	}
 }
 
-// askRegistry returns status 0 for a broken connection.
+// askRegistry sends an HTTP request, and returns the status and the body. The status is 0 if the connection broke.
 func (w *world) askRegistry(method, path, authorization, body string) (int, string) {
 	r, err := http.NewRequestWithContext(w.t.Context(), method, "http://"+w.address+path, strings.NewReader(body))
 	require.NoError(w.t, err)
@@ -148,7 +148,8 @@ func TestRaftRegistryLogin(t *testing.T) {
 	assert.Equal(t, http.StatusBadRequest, code)
 }
 
-// Java's clients speak no TLS to the registry either.
+// Java's clients do not use TLS for the registry endpoints either, so the networks in TLS.Plain may use these endpoints
+// without TLS.
 func TestRaftRegistryWithoutTLS(t *testing.T) {
 	for network, want := range map[string]int{"127.0.0.0/8": http.StatusOK, "192.0.2.0/24": http.StatusBadRequest} {
 		w := newWorld(t, func(c *Config) {
@@ -158,7 +159,7 @@ func TestRaftRegistryWithoutTLS(t *testing.T) {
 		})
 		code, _ := w.askRegistry(http.MethodGet, nodesPath, "", "")
 		assert.Equal(t, want, code, network)
-		for _, path := range []string{"/metrics", loginPath} { // a GET of the latter would reach the API
+		for _, path := range []string{"/metrics", loginPath} { // A GET of loginPath would reach the API.
 			code, _ = w.askRegistry(http.MethodGet, path, "", "")
 			assert.Equal(t, http.StatusBadRequest, code, path)
 		}

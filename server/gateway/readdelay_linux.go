@@ -21,7 +21,7 @@ const timedEvery = 4
 type timedReader struct {
 	net.Conn
 	raw syscall.RawConn
-	// waited is called with each measurement.
+	// onDelay is called with each measurement.
 	waited func(d time.Duration, now time.Time)
 	reads  atomic.Uint32
 }
@@ -52,8 +52,8 @@ func (r *timedReader) Read(p []byte) (int, error) {
 	return r.Conn.Read(p)
 }
 
-// look blocks until data is available, peeks at its receive timestamp, and reports the delay to r.waited. It ignores
-// connection errors, and leaves them to the Read that follows.
+// measureDelay blocks until data is available, peeks at its receive timestamp, and reports the delay to r.onDelay. It
+// ignores connection errors, and leaves them to the Read that follows.
 func (r *timedReader) look() {
 	var arrived time.Time
 	err := r.raw.Read(func(fd uintptr) (done bool) {

@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What is read had waited since it arrived. Deadlines and the end of the connection are those of any connection.
+// timedReader reports how long data has waited since it arrived. Deadlines and the end of the connection work as on any
+// other connection.
 func TestTimedReader(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -25,13 +26,15 @@ func TestTimedReader(t *testing.T) {
 	r := newTimedReader(server, func(d time.Duration, _ time.Time) { waited = append(waited, d) })
 	require.NotNil(t, r)
 	text := make([]byte, 16)
-	now := func() time.Time { return time.Now().Round(0) } // by the clock of the system's times, which may be set meanwhile
-	for len(waited) < 3 {                                  // the system begins to take times a moment after somebody wants them
+	// Use the wall clock, as the kernel's timestamps do, because it may be set during the test.
+	now := func() time.Time { return time.Now().Round(0) }
+	// The kernel starts to take timestamps only a moment after they have been enabled.
+	for len(waited) < 3 {
 		known, before := len(waited), now()
 		_, err = client.Write([]byte("hello"))
 		require.NoError(t, err)
 		arrived := now()
-		for now().Sub(arrived) < time.Millisecond { // more than the clock's steps
+		for now().Sub(arrived) < time.Millisecond { // Wait for longer than the clock's resolution.
 		}
 		read := now()
 		n, err := r.Read(text)

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// dialAfter connects, writes a preface, and starts TLS if there is a source.
+// dialAfter connects and writes preface. It then starts TLS, unless source is nil.
 func dialAfter(t *testing.T, w *world, preface string, source *certs.Source) net.Conn {
 	nc, err := net.Dial("tcp", w.address)
 	require.NoError(t, err)
@@ -66,7 +66,7 @@ func TestRelayedClientsAreNotLocal(t *testing.T) {
 			nc := dialAfter(t, w, relayed, source)
 			_, err := io.WriteString(nc, request)
 			require.NoError(t, err)
-			answer, _ := io.ReadAll(nc) // it may end with a reset
+			answer, _ := io.ReadAll(nc) // The connection may end with a reset.
 			require.Empty(t, answer, request)
 		}
 	}

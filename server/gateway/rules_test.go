@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// Java's clients send credentials with RegisterTM; a server that has none set up
-// takes whatever they are, as Java's own does (DefaultCheckAuthHandler).
+// Java's clients send credentials with RegisterTM. A server without configured credentials accepts any, as Seata's
+// server does (DefaultCheckAuthHandler).
 func TestCredentialsThatNobodyAsksFor(t *testing.T) {
 	for name, extra := range map[string]string{
 		"of a Java client": "ak=a\ndigest=g,192.0.2.2,1795725410169\ntimestamp=1795725410169\nauthVersion=V4\nvgroup=g\nip=192.0.2.2\n",
@@ -37,8 +37,7 @@ func TestCredentialsThatNobodyAsksFor(t *testing.T) {
 	}
 }
 
-// The lock query of a channel reaches the coordinator as it was sent, and its
-// answer the channel.
+// A client's lock query reaches the coordinator unchanged, and the response reaches the client.
 func TestGlobalLockQuery(t *testing.T) {
 	w := newWorld(t, nil)
 	query := &protocol.GlobalLockQuery{XID: "192.0.2.2:8091:1", Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:1,2;u:3"}
@@ -56,8 +55,8 @@ func TestGlobalLockQuery(t *testing.T) {
 	require.True(t, m.(*protocol.GlobalLockQueryResult).Lockable)
 }
 
-// A resource that was withdrawn gets no more orders, and no more is said of its
-// undo logs; others of the same connection do.
+// An unregistered resource gets no more phase-two requests, and no more requests to delete its undo logs. The other
+// resources of the same connection still get them.
 func TestUnregisterRM(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()
@@ -79,8 +78,8 @@ func TestUnregisterRM(t *testing.T) {
 	require.Equal(t, "db2", m.(*protocol.UndoLogDelete).ResourceID)
 }
 
-// Seata's server gives up a client after 15 s of silence; a client that sends
-// its heartbeat every 5 s stays. Without heartbeats (0) silence means nothing.
+// Seata's server disconnects a client after 15 s of silence, so a client that sends a heartbeat every 5 s stays
+// connected. With a timeout of 0, a silent client is never disconnected.
 func TestIdleClosing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, test := range []struct {

@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// seataGo is what a client of seata-go introduces itself as, without waiting for the answer.
+// seataGo is the registration that a seata-go client sends, without waiting for the response.
 var seataGo = &protocol.RegisterTM{Identity: protocol.Identity{Version: "1.1.0", ApplicationID: "app", Group: "g"}}
 
 // The first requests of a seata-go client may overtake its registration.
@@ -45,7 +45,7 @@ func TestRequestsBeforeTheRegistrationAreCapped(t *testing.T) {
 	long.closedByServer()
 }
 
-// After an end in order seata-go never connects again.
+// The server must disconnect seata-go with a TCP reset, because seata-go never reconnects after an orderly close.
 func TestSeataGoIsDisconnectedByAReset(t *testing.T) {
 	w := newWorld(t, nil)
 	other, c := w.dial(), w.dial()
@@ -59,8 +59,8 @@ func TestSeataGoIsDisconnectedByAReset(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 }
 
-// After a restart of the coordinator a seata-go client names its resources no more. What
-// it asks for does.
+// After a restart of the coordinator, a seata-go client does not register its resources again. So a request that names
+// a resource registers the client as that resource's manager.
 func TestARequestAboutAResourceRegistersItsManager(t *testing.T) {
 	for name, m := range map[string]protocol.Message{
 		"a branch":     &protocol.BranchRegister{XID: "h:1:2", ResourceID: "db", LockKey: "T:1;"},
@@ -85,8 +85,9 @@ func TestARequestAboutAResourceRegistersItsManager(t *testing.T) {
 	}
 }
 
-// Until then the client is asked for what nobody else of its application has registered. The ids of orders are far from those of its own requests, which it would
-// lose.
+// Until a seata-go client names its resources, it gets the phase-two requests for resources that no other client of its
+// application has registered. Their message ids must be far from the ids of the client's own requests, or the client
+// would lose those requests.
 func TestASeataGoClientGetsOrdersWithoutNamingResources(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()
@@ -102,7 +103,7 @@ func TestASeataGoClientGetsOrdersWithoutNamingResources(t *testing.T) {
 	require.Equal(t, []string{"any of app"}, w.coordinator.resourcesUp(), "what waits for the client is tried again")
 }
 
-// With two connections seata-go answers an order on any of them.
+// A seata-go client with two connections may respond to a phase-two request on either of them.
 func TestAnAnswerOnAnotherConnection(t *testing.T) {
 	w := newWorld(t, nil)
 	join := func() *client {

@@ -85,8 +85,8 @@ func (r *recentFailures) isNew(peer netip.Addr, err error) bool {
 	return !seen
 }
 
-// admits applies the TLS policy to a connection that uses the protocol what. It returns nil if the connection may be
-// served, and otherwise the reason.
+// checkTLSPolicy applies the TLS policy to a connection that uses the protocol spoken. It returns nil if the connection
+// may be served, and otherwise the reason.
 func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	if s.cfg.TLS.Config == nil {
 		return nil
@@ -147,23 +147,23 @@ func (s *Server) reject(what wireProtocol, nc net.Conn, why error) {
 	}
 }
 
-// refusal is a key in the context of an HTTP connection. Its value is the error with which admits refused the
-// connection, if it did.
+// refusalKey is a key in the context of an HTTP connection. Its value is the error with which checkTLSPolicy refused
+// the connection, if it did.
 type refusal struct{}
 
-// seataAdmitted is a key in the context of an HTTP connection. Its value is true if admits would allow Seata's protocol
-// on this connection. See isClientLookup.
+// seataAdmittedKey is a key in the context of an HTTP connection. Its value is true if checkTLSPolicy would allow
+// Seata's protocol on this connection. See isClientLookup.
 type seataAdmitted struct{}
 
-// withRefusal implements http.Server.ConnContext. It stores the client's certificate and the results of admits in the
-// connection's context.
+// connContext implements http.Server.ConnContext. It stores the client's certificate and the results of checkTLSPolicy
+// in the connection's context.
 func (s *Server) withRefusal(ctx context.Context, nc net.Conn) context.Context {
 	ctx = context.WithValue(ctx, seataAdmitted{}, s.admits(speaksSeata, nc) == nil)
 	ctx = context.WithValue(ctx, certificateKey{}, certificateOf(nc))
 	return context.WithValue(ctx, refusal{}, s.admits(speaksHTTP, nc))
 }
 
-// admitsProbes wraps pages to enforce the TLS policy for HTTP. A connection that the policy refuses may still use the
+// withTLSPolicy wraps next to enforce the TLS policy for HTTP. A connection that the policy refuses may still use the
 // health endpoints, because probes such as those of Kubernetes have no certificate. It may also make the registry
 // lookups that isClientLookup allows. Other requests get status 400 with the reason.
 func (s *Server) admitsProbes(pages http.Handler) http.Handler {

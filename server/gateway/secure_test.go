@@ -24,13 +24,13 @@ import (
 	"github.com/qiao-tx/qiao/server/credentials"
 )
 
-// secureWorld is a server with TLS, and what a client needs for it.
+// secureWorld starts a server with TLS. It also returns the TLS source for a client without a certificate.
 func secureWorld(t *testing.T, plain ...netip.Prefix) (*world, *certs.Source) {
 	source, anonymous := sources(testenv.NewAuthority(t))
 	return secureWorldOf(t, source, plain...), anonymous
 }
 
-// secureWorldOf is a server whose cluster has the nodes tc-a.internal and 10.0.0.2.
+// secureWorldOf starts a server with TLS, whose cluster has the nodes tc-a.internal and 10.0.0.2.
 func secureWorldOf(t *testing.T, source *certs.Source, plain ...netip.Prefix) *world {
 	return newWorld(t, func(c *Config) {
 		c.TLS = TLS{Config: source.Server(false), Plain: plain, CheckNode: func(presented *x509.Certificate) error {
@@ -39,7 +39,7 @@ func secureWorldOf(t *testing.T, source *certs.Source, plain ...netip.Prefix) *w
 	})
 }
 
-// sources are the certificates of a server, and what a client without one needs for it.
+// sources returns the TLS sources for a server, and for a client that has no certificate.
 func sources(a *testenv.Authority) (server, anonymous *certs.Source) {
 	a.Issue("server")
 	return a.Source("server"), a.Source("")
@@ -64,7 +64,7 @@ func TestAllProtocolsWithinTLS(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, result.Identified, result.Message)
 
-	// A client of gRPC asks for HTTP/2 alone, a browser gets HTTP/1.1.
+	// A gRPC client offers only HTTP/2, and gets it. A browser gets HTTP/1.1.
 	config := client.Client("127.0.0.1")
 	config.NextProtos = []string{"h2"}
 	h2, err := (&tls.Dialer{Config: config}).DialContext(t.Context(), "tcp", w.address)
@@ -96,7 +96,8 @@ func introduceAs(t *testing.T, conn *rpc.Conn, who protocol.Identity, head map[s
 	return r.Message.(*protocol.RegisterTMResult), nil
 }
 
-// Without TLS only probes are answered, and Seata's clients of the networks listed; others hear why.
+// Without TLS, the server serves only health probes and Seata's clients from the listed networks. Other clients are
+// sent the reason for the refusal.
 func TestPlainTextIsTurnedAway(t *testing.T) {
 	const want = "this server wants TLS"
 	loopback := netip.MustParsePrefix("127.0.0.0/8")
@@ -116,7 +117,7 @@ func TestPlainTextIsTurnedAway(t *testing.T) {
 			require.Contains(t, string(answer), want)
 
 			ask := func(head map[string]string) *protocol.RegisterTMResult {
-				for first := time.Now(); ; { // a refusal is lost if the machine stands still for as long as it has
+				for first := time.Now(); ; { // Retry, because the refusal is lost if the machine stalls for rejectLinger.
 					began := time.Now()
 					result, err := introduce(t, rpc.New(w.dial(), rpc.Options{Version: frame.V2}), head)
 					if err == nil || time.Since(began) < rejectLinger || time.Since(first) > patience {
@@ -142,8 +143,8 @@ func TestPlainTextIsTurnedAway(t *testing.T) {
 	}
 }
 
-// A node is whoever has the certificate of one. An application's is of the same authority, and
-// admits only the application.
+// Only a peer with a node's certificate is accepted as a node. An application's certificate comes from the same
+// authority, but authenticates only that application.
 func TestNodesNeedTheirOwnCertificate(t *testing.T) {
 	a := testenv.NewAuthority(t)
 	server, _ := sources(a)
@@ -164,7 +165,7 @@ func TestNodesNeedTheirOwnCertificate(t *testing.T) {
 		link, err := introduce(t, dial(), map[string]string{protocol.HeadNode: "b:1"})
 		require.NoError(t, err)
 		require.False(t, link.Identified)
-		if want == "" { // it is taken for a node, of which this server needs none
+		if want == "" { // The peer is recognized as a node, but this server accepts no links.
 			require.Contains(t, link.Message, errAlone.Error())
 		} else {
 			require.Contains(t, link.Message, want)
@@ -184,10 +185,10 @@ func TestNodesNeedTheirOwnCertificate(t *testing.T) {
 	}
 }
 
-// inLog is a text as the log quotes it.
+// inLog escapes the quotes in text, as the log does.
 func inLog(text string) string { return strings.ReplaceAll(text, `"`, `\"`) }
 
-// A client that begins a handshake and stops does not keep its connection.
+// A client that starts a TLS handshake and does not finish it is disconnected.
 func TestAHandshakeThatStops(t *testing.T) {
 	source, _ := sources(testenv.NewAuthority(t))
 	synctest.Test(t, func(t *testing.T) {
@@ -204,8 +205,8 @@ func TestAHandshakeThatStops(t *testing.T) {
 	})
 }
 
-// A client that speaks TLS to a server without a certificate learns it at once, and so does the
-// server's log.
+// If a client uses TLS with a server that has no certificate, the client gets an error immediately, and the server logs
+// the cause.
 func TestTLSToAPlainPort(t *testing.T) {
 	w := newWorld(t, nil)
 	_, client := secureWorld(t)

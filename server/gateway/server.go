@@ -130,7 +130,7 @@ type Server struct {
 	warnedOfSidecar atomic.Bool
 	handoff         *handoff // passes HTTP connections to http
 	connections     concurrencyLimit
-	beyond          concurrencyLimit // extra slots for other nodes; see admit
+	beyond          concurrencyLimit // extra slots for other nodes; see admitConn
 	limits          limits
 	beginRefusals   beginRefusals
 	tlsFailures     recentFailures
@@ -146,7 +146,8 @@ type Server struct {
 	carriers map[*grpc.Carrier]struct{}
 	// sessions holds the connections and streams that use Seata's protocol.
 	sessions map[*session]struct{}
-	// beside counts, for each application and address, the sessions that have presented credentials. See admitProgram.
+	// vouchers counts, for each application and address, the sessions that have presented credentials. Such a session
+	// vouches for the other connections from that application and address. See admitProgram.
 	beside map[clientOrigin]int
 	// refused holds the recently refused registrations.
 	refused map[clientOrigin]Refused
@@ -310,8 +311,8 @@ func (s *Server) admit(nc net.Conn) {
 	s.mu.Unlock()
 }
 
-// enter acquires a slot for nc within the connection limit, and reports whether one was free. It logs the first of a
-// series of refusals.
+// acquireConnSlot acquires a slot for nc within the connection limit, and reports whether one was free. It logs the
+// first of a series of refusals.
 func (s *Server) enter(nc net.Conn) bool {
 	ok, first := s.connections.acquire()
 	if first {
@@ -387,7 +388,7 @@ func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Cer
 	}
 	s.mu.Unlock()
 	// Handle messages only now that the session is in s.sessions. A client may respond to a phase-two request on
-	// another connection, and session.stray must then find this session.
+	// another connection, and session.routeStray must then find this session.
 	close(ses.ready)
 
 	<-ses.conn.Done()
@@ -450,6 +451,7 @@ func (s *Server) Close(ctx context.Context) error {
 	}
 }
 
+// closeConnections implements Close. It may block for as long as a handler does.
 func (s *Server) closeConnections(ctx context.Context) error {
 	s.mu.Lock()
 	for nc := range s.sniffing {

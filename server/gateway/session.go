@@ -38,7 +38,7 @@ type session struct {
 	// known is the authenticated application. It is nil before the registration, and always nil without
 	// Config.Programs. Writes must hold Server.mu.
 	known atomic.Pointer[authenticatedProgram]
-	// counted is true while the session is counted in Server.beside. Server.mu guards it.
+	// vouching is true while the session is counted in Server.vouchers. Server.mu guards it.
 	counted bool
 	// onlyNode is true if the connection exceeds the connection limit, and may stay only if the peer is another node.
 	onlyNode bool
@@ -106,7 +106,9 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	from := coordinator.Caller{ClientID: id.ClientID, ApplicationID: id.ApplicationID, Group: id.Group, Qiao: id.Qiao}
 	if is := s.known.Load(); is != nil {
 		from.OwnOnly = is.principal.OwnOnly
-	} else if action, ok := actionOfConsumer(id, m); ok { // Only without credentials. With them, an application must not be able to trigger phase two of another application's actions.
+	} else if action, ok := actionOfConsumer(id, m); ok {
+		// This is done only on a server without credentials. With credentials, an application must not be able to
+		// trigger phase two of another application's actions.
 		from.ClientID = s.channel.Provider(action)
 	}
 	if b, ok := m.(*protocol.BranchRegister); ok && !id.Qiao {
@@ -179,6 +181,7 @@ func (s *session) reply(r rpc.Request, m protocol.Message, head map[string]strin
 	}
 }
 
+// registerTM handles the registration of a transaction manager. Another node registers with the same message.
 func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	if cluster.IsNode(r.Head) {
 		s.registerNode(r)
@@ -249,6 +252,7 @@ func (s *session) registerNode(r rpc.Request) {
 	s.guest = mesh.Accept(s.conn, r)
 }
 
+// registerRM handles the registration of a resource manager, which may be repeated on the same connection.
 func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	if s.turnAway() {
 		return

@@ -78,8 +78,8 @@ func sniff(nc net.Conn, timeout time.Duration) (wireProtocol, net.Conn, error) {
 	return speaksUnknown, nil, fmt.Errorf("%w: it begins with %q", errForeign, buf[:n])
 }
 
-// match returns the protocol whose preface read begins with. If there is none, open reports whether more bytes could
-// still complete a preface.
+// matchPreface returns the protocol whose preface is at the start of received. If there is none, needsMore reports
+// whether more bytes could still complete a preface.
 func match(read []byte) (what wireProtocol, open bool) {
 	for _, o := range prefaces {
 		switch {

@@ -11,8 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// However the first bytes trickle in, the protocol is told, and no byte of it is
-// lost.
+// sniff must detect the protocol even if the bytes arrive one at a time, and must not lose any of them.
 func TestSniffByteByByte(t *testing.T) {
 	const rest = "the rest of what the client says"
 	for _, o := range prefaces {
@@ -66,7 +65,7 @@ func TestForeignProtocols(t *testing.T) {
 	}
 }
 
-// A connection that says nothing, or begins and stops, is not kept.
+// A connection is closed if it sends nothing, or only a part of a preface.
 func TestSilenceBeforeTheProtocolIsKnown(t *testing.T) {
 	for _, opening := range []string{"", "\xda", "GE"} {
 		w := newWorld(t, func(c *Config) { c.FirstBytesTimeout = 50 * time.Millisecond })
@@ -77,7 +76,8 @@ func TestSilenceBeforeTheProtocolIsKnown(t *testing.T) {
 	}
 }
 
-// A port scanner or a load balancer's check is no event.
+// A connection that closes without sending data, such as a port scan or a load balancer's check, must not cause a
+// warning.
 func TestConnectAndGo(t *testing.T) {
 	w := newWorld(t, nil)
 	require.NoError(t, w.dial().Close())
@@ -97,7 +97,7 @@ func TestSlowHTTPClient(t *testing.T) {
 	require.Contains(t, string(answer), `"ok"`)
 }
 
-// Close does not wait for those who have not said anything yet.
+// Close does not wait for connections that have not sent anything yet.
 func TestCloseEndsSniffing(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()

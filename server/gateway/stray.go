@@ -27,9 +27,9 @@ func (r *ranges) next() int32 {
 	return firstOrderID + int32((r.given.Add(1)-1)%(firstOrderID/ordersApart))*ordersApart
 }
 
-// stray handles a response for which no request is pending on this connection. If it is a phase-two response, stray
-// offers it to the other connections of the same application and address, until one of them has a pending request with
-// that id.
+// routeStray handles a response for which no request is pending on this connection. If it is a phase-two response,
+// routeStray offers it to the other connections of the same application and address, until one of them has a pending
+// request with that id.
 func (s *session) stray(id int32, r rpc.Response) {
 	<-s.ready
 	switch r.Message.(type) {

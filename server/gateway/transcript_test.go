@@ -63,8 +63,8 @@ func expandedBody(t *testing.T, f frame.Frame) []byte {
 	return body
 }
 
-// decompressed is the frame b with its body decompressed, for Java's compressors
-// and ours write the same in different bytes.
+// decompressed returns the frame b in hexadecimal, with its body decompressed. Java's compressors and Qiao's produce
+// different bytes for the same data.
 func decompressed(t *testing.T, b []byte) string {
 	t.Helper()
 	f, err := frame.Decode(b)
@@ -75,9 +75,8 @@ func decompressed(t *testing.T, b []byte) string {
 	return hex.EncodeToString(b)
 }
 
-// TestTranscripts plays what real Java clients sent, with a coordinator that
-// decides as the Java one did: what comes back is what the Java server sent,
-// byte for byte (when decompressed).
+// TestTranscripts replays the frames that real Java clients sent, with a coordinator that decides as the Java
+// coordinator did. After decompression, the responses must equal those of the Java server byte for byte.
 func TestTranscripts(t *testing.T) {
 	for _, test := range []struct {
 		file  string
@@ -110,7 +109,7 @@ type player struct {
 	*world
 	records []*recorded
 	clients map[int]*client
-	// answers are the coordinator's, in the order of the requests.
+	// answers holds the coordinator's responses, in the order of the requests.
 	answers []protocol.Message
 	undone  bool
 }
@@ -144,7 +143,7 @@ func (p *player) play(r *recorded) {
 	}
 }
 
-// responses are the server's answers on a connection to the id.
+// responses returns the recorded responses with the given id that the side from sent on a connection.
 func (p *player) responses(conn int, from string, id int32) []*recorded {
 	var found []*recorded
 	for _, r := range p.records {
@@ -161,7 +160,7 @@ func (p *player) playRequest(r *recorded) {
 	merged, isMerged := r.message.(*protocol.Merged)
 	whole := p.responses(r.Conn, "server", r.frame.ID)
 	switch {
-	case isMerged && len(whole) == 0: // an answer for each part
+	case isMerged && len(whole) == 0: // Each part has a separate response.
 		for _, id := range merged.IDs {
 			one := p.responses(r.Conn, "server", id)
 			require.Len(t, one, 1)
@@ -186,9 +185,9 @@ func (p *player) playRequest(r *recorded) {
 	}
 }
 
-// wantWhole are the answers to a merged request under its id: one, or BatchResults. Java may
-// put several answers into one of these, in any order, as time has it; in ours each is by
-// itself, here in the order of the requests.
+// wantWhole returns the expected responses that carry the id of a merged request: either one MergedResult, or
+// BatchResults. Depending on timing, Java may put several responses into one BatchResult, in any order. Qiao sends each
+// response in a separate BatchResult, and this test expects them in the order of the requests.
 func (p *player) wantWhole(merged *protocol.Merged, whole []*recorded) (want [][]byte) {
 	t := p.t
 	if result, ok := whole[0].message.(*protocol.MergedResult); ok {
@@ -220,7 +219,7 @@ func (p *player) wantWhole(merged *protocol.Merged, whole []*recorded) (want [][
 	return want
 }
 
-// compressorOf is the compressor of the client's registrations on a connection.
+// compressorOf returns the compressor with which the client registered on a connection.
 func (p *player) compressorOf(conn int) byte {
 	for _, r := range p.records {
 		if r.Conn == conn && r.From == "client" {
@@ -231,9 +230,8 @@ func (p *player) compressorOf(conn int) byte {
 	return 0
 }
 
-// playOrder gives the order to the channel that the Java server gave it to. Of
-// the frame the id is ours, and the compressor: Java's is the server's own, ours
-// the client's.
+// playOrder sends a phase-two request on the connection on which the Java server sent it. The frame may differ from the
+// recorded frame in its id and its compressor. Java uses the server's compressor, and Qiao uses the client's.
 func (p *player) playOrder(r *recorded) {
 	t := p.t
 	var resource string

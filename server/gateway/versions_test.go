@@ -19,8 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// frames0 are the frames of version 0 that Java's encoders wrote, by name and
-// Seata version.
+// framesV0 returns the frames of protocol version 0 that Java's encoders wrote, keyed by name and Seata version.
 func frames0(t *testing.T) map[string][]byte {
 	t.Helper()
 	f, err := os.Open("../../protocol/testdata/v0/frames.jsonl")
@@ -38,7 +37,7 @@ func frames0(t *testing.T) map[string][]byte {
 	return all
 }
 
-// receive0 reads as many bytes as want has.
+// receiveV0 reads as many bytes as want has, and checks that they equal want.
 func (c *client) receive0(want []byte) {
 	c.t.Helper()
 	b := make([]byte, len(want))
@@ -47,9 +46,8 @@ func (c *client) receive0(want []byte) {
 	require.Equal(c.t, hex.EncodeToString(want), hex.EncodeToString(b))
 }
 
-// What a Seata 0.6.1 client sends gets the very bytes that Java's coordinator
-// 2.5.0 answers to such a client with: registrations, seven merged requests in
-// one frame, orders and heartbeats.
+// A Seata 0.6.1 client must get exactly the bytes that Java's coordinator 2.5.0 sends to it. The test covers
+// registrations, seven merged requests in one frame, phase-two requests and heartbeats.
 func TestVersion0Client(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.BatchResponses = true })
 	answers := map[protocol.TypeCode]protocol.Message{
@@ -69,7 +67,7 @@ func TestVersion0Client(t *testing.T) {
 	}
 	frames := frames0(t)
 	c := w.dial()
-	// All at once: none of these frames tells its length.
+	// Write all frames at once, to test that the server can split them although they have no length field.
 	c.write(bytes.Join([][]byte{
 		frames["HeartbeatRequest 0.6.1"], frames["RegisterTM 0.6.1"], frames["RegisterRM 0.6.1"], frames["Merged 0.6.1"],
 	}, nil))
@@ -78,7 +76,8 @@ func TestVersion0Client(t *testing.T) {
 	}
 	require.Equal(t, []string{"jdbc:mysql://192.0.2.2:3306/a", "jdbc:mysql://192.0.2.2:3306/b"}, w.coordinator.resourcesUp())
 
-	// It does not know this message; an order that follows is the next it reads.
+	// This client does not know UndoLogDelete, so the server must not send it. The next frame must be the phase-two
+	// request.
 	w.cfg.Peers.DeleteUndoLogs(7)
 	done := make(chan protocol.Message, 1)
 	w.cfg.Peers.Send("jdbc:mysql://192.0.2.2:3306/a", "app:"+c.LocalAddr().String(), txn.SameApplication, &protocol.BranchCommit{
@@ -88,7 +87,7 @@ func TestVersion0Client(t *testing.T) {
 	}, patience, func(m protocol.Message, _ error) { done <- m })
 	order := frames["BranchCommit 2.5.0"]
 	outcome := frames["BranchCommitResult 0.6.1"]
-	for _, frame := range [][]byte{order, outcome} { // the request id
+	for _, frame := range [][]byte{order, outcome} { // Set the request id in both frames.
 		binary.BigEndian.PutUint32(frame[10:], firstOrderID+1)
 	}
 	c.receive0(order)
@@ -104,7 +103,8 @@ func TestVersion0RequestNeedsRegistration(t *testing.T) {
 	w.eventuallyLogs("a request came before any registration")
 }
 
-// A client of version 2 is answered in it: its registration's result has a code.
+// A client that uses protocol version 2 gets responses in that version, in which the result of a registration has a
+// result code.
 func TestVersion2Client(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()

@@ -26,10 +26,10 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// patience bounds every wait of a test; it is met only when something is wrong.
+// patience is the timeout of every wait in these tests. It expires only if something is wrong.
 const patience = time.Minute
 
-// scripted is a coordinator that answers as the test says.
+// fakeCoordinator is a coordinator whose responses the test supplies.
 type scripted struct {
 	mu     sync.Mutex
 	handle func(coordinator.Caller, protocol.Message, map[string]string, coordinator.Replier) bool
@@ -59,7 +59,7 @@ func (s *scripted) resourcesUp() []string {
 
 func (s *scripted) Stats() coordinator.Stats { return coordinator.Stats{Begun: 42} }
 
-// world is a server on a port of its own.
+// world is a test server with a separate port, a fake coordinator and a captured log.
 type world struct {
 	*Server
 	t           *testing.T
@@ -69,8 +69,8 @@ type world struct {
 	served      chan error
 }
 
-// status answers every request with a GlobalStatusResult, which the tests below
-// are content with.
+// answerStatus is a handler that responds to a GlobalStatusRequest and recognizes no other request. That is enough for
+// most tests.
 func status(_ coordinator.Caller, m protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
 	if _, ok := m.(*protocol.GlobalStatusRequest); !ok {
 		return false
@@ -81,7 +81,7 @@ func status(_ coordinator.Caller, m protocol.Message, _ map[string]string, reply
 
 func newWorld(t *testing.T, adjust func(*Config)) *world {
 	t.Helper()
-	l, err := net.Listen("tcp", testenv.FreeAddress(t)) // which nobody else gets when the server has closed it
+	l, err := net.Listen("tcp", testenv.FreeAddress(t)) // No other test gets this address after the server has closed it.
 	require.NoError(t, err)
 	return newWorldOn(t, l, adjust)
 }
@@ -106,7 +106,7 @@ func newWorldOn(t *testing.T, l net.Listener, adjust func(*Config)) *world {
 	return w
 }
 
-// end stops the server; it may be called again.
+// end stops the server. It may be called more than once.
 func (w *world) end() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -123,7 +123,7 @@ func (w *world) eventuallyLogs(text string) {
 		patience, time.Millisecond, "the log lacks %q", text)
 }
 
-// client is a bare connection.
+// client is a raw connection, on which a test writes and reads frames itself.
 type client struct {
 	net.Conn
 	t *testing.T

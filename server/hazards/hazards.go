@@ -22,8 +22,10 @@ const (
 	// activeFor is how long a kind of hazard counts as active after its latest occurrence. It equals the time range of
 	// the Prometheus alert QiaoHazard.
 	activeFor = time.Hour
-	keptFor   = 24 * time.Hour
+	// keptFor is how long an example of a hazard is kept.
+	keptFor = 24 * time.Hour
 
+	// maxName is the length to which an application's name and an unknown kind are clipped.
 	maxName = 100
 )
 

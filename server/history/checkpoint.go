@@ -53,12 +53,13 @@ func (c *checkpoint) absorb(other *checkpoint, alive bool) {
 	}
 }
 
+// isAlive reports whether node is among the live servers that share the archive.
 func (c *Config) isAlive(node string) bool {
 	return c.Nodes != nil && slices.ContainsFunc(c.Nodes(), func(n storage.Node) bool { return n.Address == node })
 }
 
 // loadCheckpoints reads all checkpoints from the archive, and returns those of the other nodes. On its first successful
-// call it also initializes w.own.
+// call it also initializes w.checkpoint.
 func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 	h := w.h
 	list, err := h.cfg.Archive.List(ctx, archive.Range{Before: firstBlockID, Limit: listLimit})
@@ -98,7 +99,7 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 	return slices.DeleteFunc(all, isOwn), nil
 }
 
-// saveCheckpoint writes w.own to the archive if it has changed.
+// saveCheckpoint writes w.checkpoint to the archive if it has changed.
 func (w *writer) saveCheckpoint(ctx context.Context) (err error) {
 	b := w.own.block()
 	b.Data, err = json.Marshal(w.own)

@@ -27,6 +27,7 @@ func addGap(gaps []operator.Gap, g operator.Gap) []operator.Gap {
 		if len(gaps) <= maxGaps {
 			return gaps
 		}
+		// The list is too long. Remove the oldest gap, and widen the next gap to include it.
 		g = gaps[0]
 		gaps = gaps[1:]
 		i = 0

@@ -39,7 +39,7 @@ type Config struct {
 
 const (
 	flushEvery = time.Second
-	// flushTimeout is the timeout of one flush. patience is how long Open and Close wait for the archive.
+	// flushTimeout is the timeout of one flush. openCloseTimeout is how long Open and Close wait for the archive.
 	flushTimeout = 10 * time.Second
 	patience     = 3 * time.Second
 	// maxQueue limits the size of the unwritten records, in bytes. The limit is 1/queueShare of the process's memory
@@ -84,7 +84,7 @@ type History struct {
 	seen    position          // latest log index and end time observed
 	resumed position          // how far an earlier process had recorded the log
 	traces  map[string]*trace // by XID
-	// cleanCount counts the clean commits that ended in the Unix second cleanSecond. See keeps.
+	// cleanCount counts the clean commits that ended in the Unix second cleanSecond. See shouldKeepTimeline.
 	cleanSecond, cleanCount int64
 }
 
@@ -280,14 +280,14 @@ func (h *History) withArchive(ctx context.Context, f func() error) (err error) {
 }
 
 // flush runs one round of the writer and updates the statistics. It logs when writing starts to fail, and when it
-// recovers. last is true for the final flush, which also closes the archive.
+// recovers. final is true for the last flush, which also closes the archive.
 func (h *History) flush(last bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	var bytes int64
 	err := h.withArchive(ctx, func() error {
 		defer func() { bytes = h.writer.used }()
-		h.spillTraces(last) // Do this while holding turn, so that no search misses the traces that are being moved.
+		h.spillTraces(last) // Do this while holding archiveLock, so that no search misses the traces that are being moved.
 		return h.writer.flush(ctx, last)
 	})
 	h.mu.Lock()

@@ -24,7 +24,7 @@ import (
 
 const day = 24 * time.Hour
 
-// bench is a History whose flushes the test makes, on an archive that counts and fails.
+// testHistory is a History that the test flushes itself. Its archive counts reads and can be made to fail.
 type bench struct {
 	*History
 	t      *testing.T
@@ -63,7 +63,7 @@ func newBench(t *testing.T) *bench {
 	return b
 }
 
-// restart forgets what is in memory, as a crash does.
+// restart simulates a crash: it discards everything in memory and reopens the archive.
 func (b *bench) restart() {
 	require.NoError(b.t, b.faults.Close())
 	b.History = New(b.cfg)
@@ -72,7 +72,8 @@ func (b *bench) restart() {
 
 func ago(d time.Duration) int64 { return time.Now().Add(-d).UnixMilli() }
 
-// finish records the orders from one number up to another, three in a millisecond. Every hundredth was rolled back.
+// finish records the orders with numbers in [from, to), three for each millisecond. Every hundredth order is rolled
+// back.
 func (b *bench) finish(from, to int, at int64) {
 	for i := from; i < to; i++ {
 		s := storage.State{
@@ -88,7 +89,7 @@ func (b *bench) finish(from, to int, at int64) {
 	}
 }
 
-// all reads every page.
+// all searches with f, and returns the items of all pages.
 func (b *bench) all(f operator.HistoryFilter) (all operator.History) {
 	b.t.Helper()
 	for f.Limit = operator.MaxPage; ; {
@@ -115,7 +116,7 @@ func TestEveryConditionSelects(t *testing.T) {
 	b := newBench(t)
 	at := ago(time.Hour)
 	b.finish(0, 3000, at)
-	b.finish(1000, 2000, at) // as after a lost answer of the database
+	b.finish(1000, 2000, at) // Record duplicates, as after a lost response from the database.
 	for i, f := range b.all(operator.HistoryFilter{}).Items {
 		require.Equal(t, fmt.Sprint("order-", 2999-i), f.Key)
 	}
@@ -163,7 +164,7 @@ func TestFailuresOutliveSuccessesByAge(t *testing.T) {
 	b.finish(100, 102, ago(8*day))
 	b.flush(false)
 	b.restart()
-	b.cfg.Keep = 90 * day // so that only what was deleted is missing
+	b.cfg.Keep = 90 * day // With a long retention, a search misses only the records that were deleted.
 	require.Equal(t, []bool{false, false, true, false}, []bool{b.has(0), b.has(1), b.has(100), b.has(101)})
 }
 
@@ -196,7 +197,7 @@ func TestWhatCannotBeWrittenIsAGap(t *testing.T) {
 	at := ago(time.Hour)
 	b.maxQueue = 20_000
 	b.faults.put = errors.New("no such table")
-	b.turn <- struct{}{} // the archive hangs
+	b.turn <- struct{}{} // Simulate an archive that hangs.
 	b.finish(0, 1000, at)
 	<-b.turn
 	b.flush(false)
@@ -345,7 +346,7 @@ func TestASearchByKeyListsAbandonedStartsLast(t *testing.T) {
 	}
 }
 
-// The fixture has the orders 0 to 2 of bench.finish. It must never be rewritten.
+// The fixture contains the orders 0 to 2 of testHistory.finish. It must never be rewritten.
 func TestFormat1Opens(t *testing.T) {
 	b := newBench(t)
 	b.cfg.Keep = 100 * 365 * day

@@ -126,6 +126,7 @@ func (s *looseScan) downTo(ctx context.Context, from int64) iter.Seq2[*archive.B
 	}
 }
 
+// fill lists the next blocks from the archive, if all listed blocks have been visited.
 func (s *looseScan) fill(ctx context.Context) (err error) {
 	if len(s.listed) == 0 && !s.exhausted {
 		s.listed, err = s.h.list(ctx, s.next)

@@ -69,7 +69,7 @@ func parseCursor(text string) (cursor, error) {
 	}
 	text, demoted := strings.CutPrefix(text, demotedPrefix)
 	millis, xid, found := strings.Cut(text, "-")
-	ended, err := strconv.ParseInt(millis, 10, 62)
+	ended, err := strconv.ParseInt(millis, 10, 62) // 62 bits keep the value below endOfTime.
 	if err != nil || !found {
 		return cursor{}, ErrCursor
 	}

@@ -15,7 +15,7 @@ const (
 	// minBytes is the size that the history may keep even when space is short. Deleting so little would not help the
 	// store.
 	minBytes = 256 << 10
-	// Pruning frees an extra 1/slack of the budget, so that it need not run again for every new block.
+	// Pruning frees an extra 1/slackDivisor of the budget, so that it need not run again for every new block.
 	slack = 16
 	// listLimit is how many blocks are listed at once.
 	listLimit = 256
@@ -30,8 +30,8 @@ func (w *writer) enforceBounds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// w.used does not include the recent writes of other nodes. So prune after some growth too, which measures the size
-	// again.
+	// w.usedBytes does not include the recent writes of other nodes. So prune after some growth too, which measures the
+	// size again.
 	if budget := w.budget(spare); w.used > budget || w.used-w.usedAtPrune > budget/slack || time.Since(w.prunedAt) > pruneEvery {
 		if err := w.prune(ctx, spare); err != nil {
 			return err

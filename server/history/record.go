@@ -13,7 +13,7 @@ import (
 )
 
 // record is the stored summary of one finished transaction. Times are milliseconds since the Unix epoch. The same
-// encoding also carries timeline fragments: see fragment.
+// encoding also carries timeline fragments: see newFragment.
 type record struct {
 	began, ended, timeout         int64
 	outcome                       protocol.GlobalStatus
@@ -55,7 +55,7 @@ func recordOf(before *storage.State, b *storage.Batch) record {
 }
 
 // The classes of blocks. Committed transactions and all others are stored in separate blocks, so that they can have
-// different retentions. classes is the number of these classes.
+// different retentions. numClasses is the number of these classes.
 const (
 	committed = iota
 	failed

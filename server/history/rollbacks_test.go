@@ -61,7 +61,7 @@ func TestRollbacksAreCountedOnceAndFoundByCause(t *testing.T) {
 	at := ago(30 * time.Minute)
 	b.rollBack(99, ago(61*time.Minute), "old", "card 99 was declined")
 	b.finish(1, 99, at)
-	for range 2 { // as after a replay of the log
+	for range 2 { // Record everything twice, as after a replay of the log.
 		for i := range 5 {
 			b.rollBack(i, at+int64(i), fmt.Sprint("pay", i), fmt.Sprintf("card %d was declined", i))
 		}
@@ -93,7 +93,7 @@ func TestASummaryOfRollbacksIsBounded(t *testing.T) {
 	const all = maxSummarized + 5000
 	for i := range all {
 		cause := "sold out"
-		if i%2 == 0 { // each of these is a cause of its own
+		if i%2 == 0 { // Give each of these rollbacks a different cause.
 			cause = strings.Map(func(digit rune) rune { return digit - '0' + 'k' }, fmt.Sprint(i))
 		}
 		b.rollBack(i, at+int64(i/10), "buy", cause)

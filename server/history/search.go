@@ -65,6 +65,7 @@ func (h *History) Search(ctx context.Context, f operator.HistoryFilter) (operato
 	return s.page, err
 }
 
+// newSearch prepares a search for f. It returns a search even if it also returns an error for an invalid cursor.
 func newSearch(f operator.HistoryFilter, oldest [classes]int64) (*search, error) {
 	s := &search{HistoryFilter: f, oldest: oldest, page: operator.History{Items: []operator.Finished{}}, attached: map[string]string{}}
 	s.Key, s.Name, s.Cause = protocol.Truncate(f.Key, protocol.MaxBusinessKey), clip(f.Name), strings.ToLower(f.Cause)

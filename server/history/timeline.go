@@ -43,7 +43,7 @@ type assembly struct {
 type progress struct {
 	// first is the branch's registration, or its first entry if the registration is missing.
 	first entry
-	// last is the kind of the branch's latest event after its registration. place is that event's index in the
+	// last is the kind of the branch's latest event after its registration. lastIndex is that event's index in the
 	// timeline.
 	last  operator.EventKind
 	place int
@@ -66,7 +66,7 @@ func assemble(entries []entry, uncertain bool) *operator.Timeline {
 	return a.timeline()
 }
 
-// newAssembly sorts the entries, and adds each distinct entry to a new assembly.
+// newTimelineBuilder sorts the entries, and adds each distinct entry to a new builder.
 func newAssembly(entries []entry, uncertain bool) *assembly {
 	a := &assembly{Timeline: operator.Timeline{Events: []operator.Event{}}, uncertain: uncertain, branches: map[int64]*progress{}}
 	seen := map[entry]bool{}
@@ -86,6 +86,7 @@ func newAssembly(entries []entry, uncertain bool) *assembly {
 	return a
 }
 
+// timeline completes the timeline and returns it.
 func (a *assembly) timeline() *operator.Timeline {
 	// A saga's count of rounds includes its engine's own reports, so it cannot be compared with the failures.
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
@@ -194,6 +195,7 @@ func (a *assembly) addLostEnd(p *progress) {
 	a.addResult(p, e)
 }
 
+// event converts an entry of this branch to the API's type.
 func (p *progress) event(e entry) operator.Event {
 	event := operator.Event{Kind: e.kind, Branch: e.branch, Service: e.service, Resource: e.subject, Detail: e.detail}
 	if e.at > 0 {

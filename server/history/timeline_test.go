@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// order is a transaction of the real state machine whose Batches go to a History.
+// order is a transaction that runs through the real state machine, and passes its Batches to a History.
 type order struct {
 	*bench
 	state storage.State
@@ -77,7 +77,8 @@ func (o *order) timeline() *operator.Timeline {
 	return items[0].Timeline
 }
 
-// story has the kind and the branch of each event, "x" before several attempts, and "?" for an unknown time.
+// describeTimeline lists the kind and the branch of each event. "x3" means three attempts, and "?" means that the time
+// is unknown.
 func story(t *operator.Timeline) string {
 	var all []string
 	for _, e := range t.Events {
@@ -100,7 +101,7 @@ func TestTimelineOfARollback(t *testing.T) {
 	b := newBench(t)
 	at := ago(time.Minute)
 	var o *order
-	for range 2 { // as when a log is replayed
+	for range 2 { // Record everything twice, as after a replay of the log.
 		o = &order{bench: b, now: at}
 		o.open(1, "buy", protocol.TypeAT, protocol.TypeTCC, protocol.TypeXA)
 		o.do(txn.Report{BranchID: 3, Status: protocol.BranchPhaseOneFailed}, txn.Rollback{}, undone(2), unanswered(1, true), unanswered(1, true), undone(1))
@@ -152,7 +153,8 @@ func TestARestoredTransactionClaimsNoRollback(t *testing.T) {
 	require.Equal(t, "registered 1, rollback decided, outcome unknown 1", story(o.do(txn.Rollback{}, undone(1)).timeline()))
 }
 
-// Such a branch of Java gets phase two in case its COMMIT did arrive, and answers the same either way.
+// A Java AT branch that has reported a failed phase one still gets a phase-two request, in case its COMMIT did reach
+// the database. It responds the same either way, so its outcome is unknown.
 func TestAFailedATBranchIsNotShownAsCommitted(t *testing.T) {
 	o := newBench(t).begin(1, "buy", protocol.TypeAT)
 	o.do(txn.Report{BranchID: 1, Status: protocol.BranchPhaseOneFailed}, txn.Commit{}, confirmed(1))
@@ -183,7 +185,8 @@ func TestAStepWithoutAReportSaysSo(t *testing.T) {
 	require.Empty(t, events[1].Detail)
 }
 
-// Reading the days between them would use up joinTime, and leave the older timeline incomplete.
+// A search must skip the fragments between two transactions that are far apart in time. Reading them would use up
+// joinTimeout, and leave the older timeline incomplete.
 func TestTimelinesFarApartSkipTheFragmentsBetween(t *testing.T) {
 	b := newBench(t)
 	const hours = 20
@@ -208,7 +211,7 @@ func TestTimelinesAreBounded(t *testing.T) {
 		o.do(unanswered(1, true))
 		b.Hazard("shop", ext.Hazard{Kind: ext.HazardLateWrite, XID: o.state.XID, Cause: fmt.Sprint(i)})
 	}
-	got := o.do(txn.Operate{Ask: txn.AskRetry}, undone(1)).timeline() // which resets the count of attempts
+	got := o.do(txn.Operate{Ask: txn.AskRetry}, undone(1)).timeline() // An operator's retry resets the count of attempts.
 	require.Equal(t, "registered 1, rollback decided, rollback failed 1 x16, rolled back 1 x17", story(got))
 	require.True(t, got.MoreAttempts && got.MoreHazards)
 	require.Len(t, got.Hazards, maxHazards)
@@ -260,7 +263,8 @@ func TestOnlyCleanCommitsLoseTheirTimelineUnderLoad(t *testing.T) {
 	require.Len(t, warned.timeline().Hazards, 1)
 }
 
-// BenchmarkRecording is what a transaction with two branches costs on a busy server before it is compressed.
+// BenchmarkRecording measures the cost of recording a transaction with two branches on a busy server, excluding
+// compression.
 func BenchmarkRecording(b *testing.B) {
 	for _, status := range [][2]protocol.GlobalStatus{
 		{protocol.StatusAsyncCommitting, protocol.StatusCommitted}, {protocol.StatusRollbacking, protocol.StatusRollbacked},

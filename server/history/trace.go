@@ -16,8 +16,8 @@ import (
 // needed because phase two is retried forever.
 const maxRounds = 16
 
-// manyBranches is the number of branches above which a mark copies its branch instead of pointing into the state. A
-// pointer keeps all branches of that revision in memory.
+// manyBranches is the number of branches above which a pendingEvent copies its branch instead of pointing into the
+// state. A pointer keeps all branches of that revision in memory.
 const manyBranches = 16
 
 // trace collects the timeline events of one transaction in memory, until they are written as a fragment. It derives the
@@ -32,8 +32,8 @@ type trace struct {
 	labels storage.Labels
 }
 
-// mark is an event that has not been encoded yet. Most marks are discarded, so a mark copies nothing, and only points
-// into the transaction's immutable state.
+// pendingEvent is an event that has not been encoded yet. Most events are discarded, so a pendingEvent copies nothing,
+// and only points into the transaction's immutable state.
 type mark struct {
 	kind                 operator.EventKind
 	at, revision, rounds int64
@@ -48,8 +48,8 @@ func eventful(before *storage.State, b *storage.Batch) bool {
 		b.Global != nil && b.Global.Status != protocol.StatusBegin || len(b.Change) > 0 && txn.IsSaga(before))
 }
 
-// isNotable reports whether b shows that the transaction is not a clean commit. b must be eventful, or end the
-// transaction.
+// isNotable reports whether b shows that the transaction is not a clean commit. b must satisfy mayHaveEvents, or end
+// the transaction.
 func isNotable(before *storage.State, b *storage.Batch) bool {
 	switch g := b.Global; {
 	case len(b.Change) > 0, b.Finish != nil && b.Finish.Outcome != protocol.StatusCommitted:
@@ -106,6 +106,8 @@ func withRemoved(before *storage.State, b *storage.Batch) storage.State {
 	return s
 }
 
+// add appends an event of the given kind and branch, with the time and the other fields of base. It ignores claims,
+// which are not real branches.
 func (t *trace) add(m mark, kind operator.EventKind, branch *storage.Branch) {
 	if branch != nil && txn.IsClaim(branch) {
 		return
@@ -138,6 +140,7 @@ func registrationOf(b *storage.Branch) operator.EventKind {
 	return operator.EventRegistered
 }
 
+// observeBranches adds the events of b for a transaction that is not a saga.
 func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, now mark) {
 	commits := txn.Commits(after)
 	if b.Finish != nil {
@@ -158,7 +161,7 @@ func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, 
 	t.addFailures(before, after, now, failure)
 	for i := range after.Branches {
 		switch branch := &after.Branches[i]; {
-		case b.Finish == nil && !slices.Contains(b.Remove, branch.ID):
+		case b.Finish == nil && !slices.Contains(b.Remove, branch.ID): // The branch is not finished yet.
 		case txn.NeedsPhaseTwo(branch):
 			t.add(now, success, branch)
 		case branch.Status == protocol.BranchPhaseOneRDONLY:
@@ -183,6 +186,7 @@ var stepEvents = map[protocol.BranchStatus]operator.EventKind{
 	protocol.BranchPhaseTwoRollbackFailedUnretryable: operator.EventCompensationFailed,
 }
 
+// observeSaga adds the events of b for a saga.
 func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, now mark) {
 	for _, c := range b.Change {
 		step := before.Branch(c.ID)
@@ -234,7 +238,8 @@ func hideCredentials(text string, s *storage.State) string {
 // encode returns the events as a fragment.
 func (t *trace) encode(xid string) record { return fragment(xid, t.entries()) }
 
-// entries converts the marks to entries. The entries contain none of a branch's arguments, headers or row keys.
+// entries converts the pending events to entries. The entries contain none of a branch's arguments, headers or row
+// keys.
 func (t *trace) entries() []entry {
 	slices.SortStableFunc(t.marks, func(a, b mark) int { return cmp.Compare(a.at, b.at) })
 	marks, omitted := shorten(t.marks)
@@ -313,6 +318,7 @@ func addCompensations(to map[string]string, step *storage.Branch) {
 	}
 }
 
+// tablesOf returns the names of the tables in a branch's lock key, separated by semicolons.
 func tablesOf(b *storage.Branch) string {
 	var tables []string
 	_ = storage.EachRow(b.LockKey, func(table, _ string) error { // The key was validated when the branch registered.

@@ -59,8 +59,9 @@ func WarningFilters() []string {
 // far as the search needs them.
 type warned struct {
 	search *search
-	// near finds the hazards of short transactions. It reads every loose block, because the blocks of earlier releases
-	// lack hazardTerm. far reaches further back for long transactions, and reads only the blocks with hazardTerm.
+	// shortScan finds the hazards of short transactions. It reads every loose block, because the blocks of earlier
+	// releases lack hazardTerm. longScan reaches further back for long transactions, and reads only the blocks with
+	// hazardTerm.
 	near, far *looseScan
 	xids      map[string]bool
 	// minutes is the set of Unix minutes in which a matching hazard occurred.

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// warn records a hazard at a time of the past.
+// warn records a hazard with a time in the past.
 func (b *bench) warn(xid string, kind ext.HazardKind, at int64) {
 	b.queueFragment(fragment(xid, []entry{{kind: kindHazard, at: at, subject: string(kind)}}), at, b.maxQueue)
 }
@@ -74,7 +74,8 @@ func TestAnEarlyWarningOfALongTransactionIsFound(t *testing.T) {
 	require.Len(t, b.all(operator.HistoryFilter{Warning: "lost-xid"}).Items, 1)
 }
 
-// withOrphans has a branch of the initiator, and three behind its second call, of which the receipt lists the last.
+// withOrphans commits a transaction with one branch of the initiator, and three branches that result from its second
+// call. Of these three, the receipt lists only the last.
 func (b *bench) withOrphans(checked bool) *order {
 	o := b.begin(1, "buy")
 	for i, mark := range []string{"1~", "2~2.", "3~2.1.", "4~2."} {

@@ -17,7 +17,7 @@ const (
 )
 
 // writer moves the queued records into the archive, and maintains the archive. It may be used only while holding
-// History.turn.
+// History.archiveLock.
 type writer struct {
 	h *History
 	// opened is when the History was created, in Unix milliseconds. It never changes, and may be read without the lock.
@@ -48,12 +48,13 @@ type replaced struct {
 	at    time.Time
 }
 
-// flush prunes the archive if necessary, writes the queue, and then saves the checkpoint. If last is true, it also
+// flush prunes the archive if necessary, writes the queue, and then saves the checkpoint. If final is true, it also
 // closes the archive.
 func (w *writer) flush(ctx context.Context, last bool) (err error) {
 	if last {
 		defer func() { w.closed, err = true, errors.Join(err, w.h.cfg.Archive.Close()) }()
 	}
+	// Load the checkpoints at the first flush, and again after a flush has failed.
 	if w.own == nil || w.h.Stats().Err != nil {
 		if _, err := w.loadCheckpoints(ctx); err != nil {
 			return err
@@ -90,6 +91,7 @@ func (w *writer) drain(ctx context.Context) (err error) {
 		reached.Time = now
 	}
 	h.mu.Unlock()
+
 	var bytes int
 	var count int64
 	defer func() {

@@ -15,12 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// services carry out the orders for all branches, unless they are away.
+// fakeServices responds to the phase-two requests of all branches, unless it is down.
 type services struct {
 	t    *testing.T
 	mu   sync.Mutex
 	away bool
-	// did is what each branch was ordered.
+	// received maps each branch to the kind of phase-two request that it has received.
 	did map[int64]string
 }
 
@@ -61,14 +61,14 @@ func (s *services) goAway(away bool) {
 	s.away = away
 }
 
-// apart is a cluster whose leaders' clocks differ.
+// skewedCluster is a cluster whose leaders have different clocks.
 type apart struct {
 	*world
 	services *services
 	ids      map[int64]bool
 }
 
-// lead has a node lead whose clock is off by so much.
+// lead elects the node with the given worker id. Its clock differs from the real time by skew.
 func (a *apart) lead(worker int, off time.Duration) {
 	a.elect("")
 	a.node.Address = fmt.Sprintf("10.0.0.%d:8091", worker)
@@ -82,7 +82,7 @@ func (a *apart) unused(id int64) {
 	a.ids[id] = true
 }
 
-// begin opens a transaction with a branch that is told of its end at once.
+// begin opens a transaction with a TCC branch, whose phase two runs immediately after the decision.
 func (a *apart) begin(timeout time.Duration) string {
 	begun := a.one(a.ask(&protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds())}, nil)).(*protocol.GlobalBeginResult)
 	require.Equal(a.t, protocol.ResultSuccess, begun.Code, begun.Message)
@@ -108,7 +108,7 @@ func pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// moment is for what happens at once: the due-loop looks a few times in it.
+// moment is the wait for something that should happen immediately. The due-loop runs a few times within it.
 const moment = 2 * time.Second
 
 func withClocksApart(t *testing.T, test func(a *apart)) {
@@ -119,8 +119,8 @@ func withClocksApart(t *testing.T, test func(a *apart)) {
 	})
 }
 
-// What docs/store-failures.md says of time-outs when the lead passes to a node with another
-// clock.
+// This test checks the statements of docs/store-failures.md about timeouts, when a node with a different clock becomes
+// the leader.
 func TestTimeoutsWhereClocksDiffer(t *testing.T) {
 	for _, off := range []time.Duration{time.Minute, -time.Minute} {
 		t.Run(off.String(), func(t *testing.T) {
@@ -151,8 +151,8 @@ func TestTimeoutsWhereClocksDiffer(t *testing.T) {
 	}
 }
 
-// A leader whose clock is ahead has written when to try again. The next one does not wait
-// for that, nor for its own clock to come there.
+// A leader whose clock is ahead has stored the time of the next retry. The next leader must retry immediately, instead
+// of waiting until its own clock reaches that time.
 func TestPhaseTwoGoesOnWhereClocksDiffer(t *testing.T) {
 	for _, off := range []time.Duration{time.Minute, 0, -time.Minute} {
 		t.Run(off.String(), func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestPhaseTwoGoesOnWhereClocksDiffer(t *testing.T) {
 				open := a.begin(30 * time.Second)
 				a.services.goAway(true)
 				a.ask(&protocol.GlobalCommit{Global: protocol.Global{XID: committing}}, nil)
-				pass(2 * time.Minute) // the time between two attempts has become long
+				pass(2 * time.Minute) // The backoff between two attempts has grown long by now.
 				require.Equal(t, protocol.StatusCommitRetrying, a.status(committing))
 				require.Equal(t, protocol.StatusTimeoutRollbackRetrying, a.status(open))
 				a.services.goAway(false)
@@ -175,8 +175,8 @@ func TestPhaseTwoGoesOnWhereClocksDiffer(t *testing.T) {
 	}
 }
 
-// Ids go on above all that there were, and a finished transaction answers with its outcome,
-// if for a shorter time.
+// A new leader's ids continue above all earlier ids. It also still reports the outcome of a finished transaction,
+// although perhaps for a shorter time.
 func TestIDsAndOutcomesWhereClocksDiffer(t *testing.T) {
 	withClocksApart(t, func(a *apart) {
 		for i := range 12 {

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A node that does not lead has the leader write what it keeps of people.
+// A follower forwards the writes of notes, such as accounts, to the leader.
 func TestNotesReachTheLeader(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.elect("here:1")
@@ -55,7 +55,7 @@ func TestNotesReachTheLeader(t *testing.T) {
 	})
 }
 
-// SwapNote is what a leadership of the embedded log has, too.
+// SwapNote passes the call to the store. A real term of the embedded log has this method too.
 func (t *term) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	return t.Store.(storage.Movable).SwapNote(ctx, old, n)
 }

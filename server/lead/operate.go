@@ -23,7 +23,7 @@ type operation struct {
 // version refuses it. That leader would otherwise drop the result and resume the retries.
 const resolveWithResult operator.Kind = "resolve with a result"
 
-// Operate carries out an operator's action on transaction x, and forwards it to the leader if necessary. See
+// Operate carries out an operator's action on the transaction xid, and forwards it to the leader if necessary. See
 // coordinator.Coordinator.Operate.
 func (r *Router) Operate(ctx context.Context, x string, a operator.Action, from string) error {
 	if c := r.local.Load(); c != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// follows is the election as a follower sees it.
+// followerElection is an Election that always reports the same leader, as a follower sees it.
 type follows struct {
 	Election
 	leader string
@@ -21,7 +21,7 @@ type follows struct {
 
 func (f follows) Leader() (string, <-chan struct{}) { return f.leader, nil }
 
-// A follower has the leader act, and tells a person clearly when that cannot be.
+// A follower forwards an operator's action to the leader, and returns a clear error if that is not possible.
 func TestOperatorsReachTheLeader(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.elect("here:1")

@@ -66,12 +66,12 @@ type Config struct {
 type Router struct {
 	cfg     Config
 	local   atomic.Pointer[coordinator.Coordinator] // nil unless this node is the leader
-	stage   atomic.Int32                            // serving, parting or parted
+	stage   atomic.Int32                            // stageServing, stageDraining or stageRefusing
 	pending [parted + 1]atomic.Int64                // requests in progress, by the stage at which they arrived
 
 	leader leader // used only by Run's goroutine
-	// leaderless is the time since which no leader has been known. unlinked is the time since which the known leader
-	// has been unreachable. Each is nil if its condition does not hold.
+	// leaderlessSince is the time since which no leader has been known. unreachableSince is the time since which the
+	// known leader has been unreachable. Each is nil if its condition does not hold.
 	leaderless, unlinked atomic.Pointer[time.Time]
 
 	mu sync.Mutex
@@ -80,7 +80,8 @@ type Router struct {
 	// away holds the forwarded requests that await a response, keyed by the address of the node that they were sent to.
 	away   map[string]map[*request]struct{}
 	closed bool
-	// counted is the current coordinator, whose statistics are not in past yet. past is the sum over all earlier terms.
+	// current is the current coordinator, whose statistics are not in pastStats yet. pastStats is the sum over all
+	// earlier terms.
 	counted *coordinator.Coordinator
 	past    coordinator.Stats
 }
@@ -332,6 +333,7 @@ func (q *request) unknownOutcomeHead() map[string]string {
 	return ext.Failure{Store: protocol.MaybeWritten}.Head()
 }
 
+// finish sends the final response to q's client. It must be called exactly once for each request.
 func (r *Router) finish(q *request, m protocol.Message, head map[string]string) {
 	q.reply(m, head)
 	r.pending[q.stage].Add(-1)
@@ -432,7 +434,7 @@ func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
 	}
 }
 
-// logAfter is how long take retries before it logs an error.
+// startErrorLogDelay is how long startCoordinator retries before it logs an error.
 const logAfter = 2 * time.Second
 
 // Here returns the handler for the requests that other nodes forward to this node.
@@ -578,6 +580,7 @@ func (r *Router) answerDecided() {
 // leader. A leader that has stalled and lost its term must not act on its earlier decisions.
 func Fenced(orders coordinator.Dispatcher, t Term) coordinator.Dispatcher { return fenced{orders, t} }
 
+// fencedDispatcher is the Dispatcher that Fenced returns.
 type fenced struct {
 	orders coordinator.Dispatcher
 	term   Term

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// world is a router with an election that the test holds.
+// world is a Router with an election that the test controls.
 type world struct {
 	t *testing.T
 	*Router
@@ -37,21 +37,21 @@ type world struct {
 	changed chan struct{}
 	sent    []protocol.Message
 	heads   []map[string]string
-	// far answers forwarded requests, unless the node stands still.
+	// remote responds to forwarded requests, unless stalled is set.
 	far        func(m protocol.Message) (protocol.Message, map[string]string, error)
 	still      bool
 	unanswered []func(protocol.Message, map[string]string, error)
-	// node is whose coordinator decides while "here:1" leads; nobody obeys it unless
-	// orders is set.
+	// node configures the coordinator that runs while "here:1" is the leader. Its phase-two requests reach no service
+	// unless orders is set.
 	node   coordinator.Config
 	orders coordinator.Dispatcher
 }
 
-// term is a leadership over the world's store.
+// term implements Term on top of the world's store.
 type term struct {
 	storage.Store
 	ended chan struct{}
-	// writing, unless it is nil, is closed when the store goes on.
+	// If writing is not nil, writes block until it is closed.
 	writing chan struct{}
 }
 
@@ -105,7 +105,7 @@ func (w *world) Lead(ctx context.Context) (Term, error) {
 	}
 }
 
-// elect makes a node the leader: this one, another or none.
+// elect changes the leader. The address "here:1" is this node, and "" means that there is no leader.
 func (w *world) elect(node string) {
 	w.mu.Lock()
 	if w.term != nil {
@@ -168,7 +168,7 @@ func inWorld(t *testing.T, test func(w *world)) {
 	})
 }
 
-// asked is a request's answers.
+// replies collects the responses to one request.
 type asked struct {
 	mu      sync.Mutex
 	answers []protocol.Message
@@ -241,8 +241,8 @@ func TestTheLeaderDecides(t *testing.T) {
 	})
 }
 
-// What was not written goes to the next leader; what may have been, if it may be
-// asked again; and the rest fails at once.
+// A request that was certainly not written is retried at the next leader. A request that may have been written is
+// retried only if it is safe to repeat. All other requests fail immediately.
 func TestWhatIsAskedAgain(t *testing.T) {
 	keyed := map[string]string{protocol.HeadRequest: "k"}
 	for _, test := range []struct {
@@ -274,7 +274,7 @@ func TestWhatIsAskedAgain(t *testing.T) {
 				}
 				require.Zero(t, a.count())
 				w.mu.Lock()
-				w.far = failing("", nil) // an answer
+				w.far = failing("", nil) // The next leader responds normally.
 				w.mu.Unlock()
 				w.elect("other:1")
 				w.one(a)
@@ -283,8 +283,8 @@ func TestWhatIsAskedAgain(t *testing.T) {
 	}
 }
 
-// A request waits so long, and then fails with the reason; nothing waits for a node
-// that stops.
+// A request waits for a leader for at most Config.Patience, and then fails with the reason. No request keeps waiting
+// while the node stops.
 func TestPatienceEnds(t *testing.T) {
 	inWorld(t, func(w *world) {
 		a := w.ask(&protocol.GlobalCommit{}, nil)
@@ -296,8 +296,8 @@ func TestPatienceEnds(t *testing.T) {
 		next := w.ask(&protocol.GlobalCommit{}, nil)
 		time.Sleep(w.cfg.Patience / 4)
 		synctest.Wait()
-		w.one(next)                              // there has been no leader for long
-		w.far = failing(protocol.Unwritten, nil) // one that leads no more
+		w.one(next)                              // The wait is shorter, because there has been no leader for a long time.
+		w.far = failing(protocol.Unwritten, nil) // The remote node is no longer the leader.
 		w.elect("far:1")
 		b := w.ask(&protocol.BranchReport{}, nil)
 		require.Zero(t, b.count())
@@ -307,8 +307,8 @@ func TestPatienceEnds(t *testing.T) {
 	})
 }
 
-// A leader dies that has had a commit for long, as a resource manager takes its time. The commit waits for the next leader like any
-// other.
+// A commit has been at the leader for a long time because of a slow resource manager, and then that leader dies. The
+// commit must get the full wait for the next leader, like any other request.
 func TestPatienceBeginsWhenALeaderIsMissed(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.still = true
@@ -326,7 +326,8 @@ func TestPatienceBeginsWhenALeaderIsMissed(t *testing.T) {
 	})
 }
 
-// What nodes ask the leader for people whose roles they have checked, no client can ask.
+// Nodes forward operators' actions and notes only after they have checked the user's role. A client must not be able to
+// send these requests, so the Router strips their heads.
 func TestAClientCannotSpeakAsANode(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.far = failing("", nil)
@@ -338,8 +339,8 @@ func TestAClientCannotSpeakAsANode(t *testing.T) {
 	})
 }
 
-// Where the leader cannot be reached for long, though it reaches this node, clients are
-// soon told to ask another one.
+// If the leader is known but has been unreachable for a long time, requests fail quickly, so that their clients turn to
+// another node.
 func TestALeaderOutOfReachIsNotWaitedForEachTime(t *testing.T) {
 	inWorld(t, func(w *world) {
 		took := func() time.Duration {
@@ -363,8 +364,8 @@ func TestALeaderOutOfReachIsNotWaitedForEachTime(t *testing.T) {
 	})
 }
 
-// Who gives up on a request that a leader may have carried out must not say that nothing
-// was done.
+// If the Router gives up on a request that a leader may have carried out, its response must not say that nothing was
+// done.
 func TestWhatMayHaveBeenDoneIsNotDenied(t *testing.T) {
 	for _, far := range []func(protocol.Message) (protocol.Message, map[string]string, error){failing("", errBroke), failing(protocol.MaybeWritten, nil)} {
 		inWorld(t, func(w *world) {
@@ -381,8 +382,8 @@ func TestWhatMayHaveBeenDoneIsNotDenied(t *testing.T) {
 	}
 }
 
-// The first leader has not answered a commit, and the next ones lead no more when they are
-// asked: the last one did nothing, which says nothing of the first.
+// The first leader has not answered a commit, and the later nodes reply that they no longer lead and did nothing. The
+// outcome must remain unknown, because the first leader may have committed.
 func TestALeaderThatLeadsNoMoreDoesNotDenyWhatAnotherDid(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.far = failing("", errBroke)
@@ -406,7 +407,8 @@ func TestALeaderThatLeadsNoMoreDoesNotDenyWhatAnotherDid(t *testing.T) {
 	})
 }
 
-// What keeps a new leader from beginning for a moment is not for the log; what lasts is, once.
+// An error that briefly keeps a new leader from starting its coordinator is not logged. An error that lasts is logged
+// once.
 func TestWhatTheLogHearsOfANewLeader(t *testing.T) {
 	for lasts, want := range map[time.Duration]int{time.Second: 0, 5 * logAfter: 1} {
 		inWorld(t, func(w *world) {
@@ -429,7 +431,7 @@ func TestWhatTheLogHearsOfANewLeader(t *testing.T) {
 	}
 }
 
-// Counters only grow: at each change of leader, and while a leadership ends.
+// The counters must never decrease, neither at a change of leader nor while a term is ending.
 func TestCountersOnlyGrow(t *testing.T) {
 	inWorld(t, func(w *world) {
 		read := func() (counts []uint64) {
@@ -459,7 +461,7 @@ func TestCountersOnlyGrow(t *testing.T) {
 			go w.Handle(coordinator.Caller{}, &protocol.GlobalBegin{TimeoutMillis: 60_000}, nil, (&asked{}).take)
 			synctest.Wait()
 			w.elect("far:1")
-			look() // while the coordinator of the leadership waits for the store
+			look() // The coordinator of the ending term is still waiting for the store.
 			close(written)
 			synctest.Wait()
 			look()
@@ -468,10 +470,9 @@ func TestCountersOnlyGrow(t *testing.T) {
 	})
 }
 
-// One of our clients is told that its request may have been carried out, so that it asks
-// again by its key, or rules out a commit.
-// A leader that does not know a transaction, as its clock is ahead and the outcome has expired there, must not have a client take
-// for rolled back what an earlier leader has committed.
+// A new leader may not know a transaction, because its clock is ahead and the outcome has expired there. If an earlier
+// attempt of the commit has an unknown outcome, the response must not claim that the transaction never committed. The
+// client would otherwise treat a committed transaction as rolled back.
 func TestADoubtfulCommitIsNoRollback(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		inWorld(t, func(w *world) {
@@ -492,14 +493,14 @@ func TestADoubtfulCommitIsNoRollback(t *testing.T) {
 	}
 }
 
-// silent gives orders that nobody answers.
+// silentDispatcher is a Dispatcher whose phase-two requests never get a response.
 type silent struct{}
 
 func (silent) Send(_, _ string, _ txn.Reach, _ protocol.Message, _ time.Duration, _ func(protocol.Message, error)) {
 }
 
-// A commit is decided and waits for a resource manager when its node loses the lead, and no other one is found: its client must
-// not hear that nothing was done.
+// A commit is decided and waits for a resource manager, when its node loses the leadership and no other leader is
+// elected. The response must not say that nothing was done.
 func TestADecidedCommitIsNotDenied(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.orders = silent{}
@@ -543,7 +544,8 @@ func TestOurClientsHearOfDoubt(t *testing.T) {
 	}
 }
 
-// A node that has stopped sends its clients to another one; ours wait for that.
+// A node that has been drained refuses requests, so that its clients turn to another node. Qiao's clients are also
+// asked to wait for another node.
 func TestAStoppedNodeSendsAway(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.elect("far:1")
@@ -563,8 +565,8 @@ func TestAStoppedNodeSendsAway(t *testing.T) {
 	})
 }
 
-// Clients that go on with transactions of other nodes do not keep a node from stopping.
-// Each request is answered.
+// Clients that keep sending requests for the transactions of other nodes must not keep this node from stopping. Every
+// request still gets a response.
 func TestDrainingEndsUnderLoad(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.still = true
@@ -576,7 +578,7 @@ func TestDrainingEndsUnderLoad(t *testing.T) {
 		go func() { drained <- w.Drain(context.Background()) }()
 		for len(drained) == 0 {
 			require.Less(t, time.Since(began), 2*time.Second)
-			asked = append(asked, w.ask(&protocol.GlobalCommit{}, nil)) // before the last one is answered
+			asked = append(asked, w.ask(&protocol.GlobalCommit{}, nil)) // Send the next request before the previous one is answered.
 			time.Sleep(10 * time.Millisecond)
 			w.mu.Lock()
 			done := w.unanswered[0]
@@ -596,9 +598,9 @@ func TestDrainingEndsUnderLoad(t *testing.T) {
 	})
 }
 
-// A resource manager does not answer an order of the leader. The node that stops serves its
-// clients as ever, new transactions too, as Java's do not ask another node; and it does not
-// wait for the resource manager: who wants the commit hears that it is decided.
+// A resource manager does not respond to the leader's phase-two request. The stopping node still serves its clients,
+// including new transactions, because Java's clients do not retry at another node. But it does not wait for the
+// resource manager: it replies to the commit or rollback that the decision has been made.
 func TestASlowResourceManagerDoesNotKeepANodeFromStopping(t *testing.T) {
 	for _, test := range []struct {
 		m      protocol.Message
@@ -626,13 +628,13 @@ func TestASlowResourceManagerDoesNotKeepANodeFromStopping(t *testing.T) {
 			require.NoError(t, <-drained)
 			require.Less(t, time.Since(began), 2*w.cfg.Parting)
 			require.Equal(t, test.want, w.one(slow))
-			w.unanswered[0](test.want, nil, nil) // nobody waits for it
+			w.unanswered[0](test.want, nil, nil) // The leader's late response must be ignored.
 			require.Equal(t, 1, slow.count())
 		})
 	}
 }
 
-// What is not decided yet is waited for.
+// Drain waits for a request whose transaction has not been decided yet.
 func TestDrainingWaitsForADecision(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.still = true
@@ -671,7 +673,7 @@ func TestAStoppingNodePassesTheVerdictOn(t *testing.T) {
 	})
 }
 
-// Requests that wait for a leader do not keep a node from stopping either.
+// Requests that wait for a leader must not keep a node from stopping.
 func TestDrainingEndsWithoutALeader(t *testing.T) {
 	inWorld(t, func(w *world) {
 		waits := w.ask(&protocol.GlobalCommit{}, nil)
@@ -682,9 +684,8 @@ func TestDrainingEndsWithoutALeader(t *testing.T) {
 	})
 }
 
-// A leader that stands still answers nothing, and its connection looks alive. When
-// another leads, what the first was sent goes there, or fails; its late answers count
-// for nothing.
+// A stalled leader does not respond, although its connection looks alive. Once another node leads, the requests that
+// were sent to the stalled leader are retried there, or fail. Late responses of the stalled leader are ignored.
 func TestALeaderThatStandsStillIsNotWaitedFor(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.still = true
@@ -711,7 +712,7 @@ func TestALeaderThatStandsStillIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-// Another node's requests are carried out here or sent back, never sent on.
+// A request that another node has forwarded is either carried out here or refused. It is never forwarded again.
 func TestForwardedRequestsAreNotForwarded(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.elect("far:1")
@@ -730,7 +731,7 @@ func TestForwardedRequestsAreNotForwarded(t *testing.T) {
 	})
 }
 
-// A leader that is one no more gives no orders.
+// A node whose term has ended must not send phase-two requests.
 func TestOrdersAreFenced(t *testing.T) {
 	over := &term{ended: make(chan struct{})}
 	var got error

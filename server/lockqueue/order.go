@@ -11,8 +11,8 @@ import (
 // it. A woken request is tried against the store outside the queue's mutex, so the outcome of a try may be stale when
 // it arrives.
 
-// release is an element of a linked list that records, oldest first, which transactions have released locks. A request
-// remembers the end of the list when its try begins, and can thus detect that a conflict is stale.
+// releaseRecord is an element of a linked list that records, oldest first, which transactions have released locks. A
+// request remembers the end of the list when its try begins, and can thus detect that a conflict is stale.
 //
 // The Queue points only to the last element. The garbage collector therefore frees the elements that no request needs,
 // and the cost of a release does not depend on the number of tries in flight.
@@ -94,7 +94,7 @@ func (q *Queue) block(w *Waiter, holder string) {
 	} else {
 		w.state = blocked
 		q.blocked[holder] = append(q.blocked[holder], w)
-		q.wakeReady(q.of[holder]...) // A transaction that blocks others may skip the lines; see ahead.
+		q.wakeReady(q.of[holder]...) // A transaction that blocks others may skip the lines; see rivalAhead.
 	}
 	q.wakeFollowers(w)
 }
@@ -196,12 +196,15 @@ func (q *Queue) remove(w *Waiter) {
 	}
 	w.state = gone
 	q.emit(Exit, w)
+
+	// Fill w's place in q.waiters with the last element.
 	last := len(q.waiters) - 1
 	moved := q.waiters[last]
 	moved.index = w.index
 	q.waiters[w.index] = moved
 	q.waiters = slices.Delete(q.waiters, last, last+1)
 	drop(q.of, w.XID, w)
+
 	switch was {
 	case granted:
 		for _, row := range w.Rows {
@@ -336,6 +339,7 @@ func (q *Queue) hasGrant(xid string, row storage.RowKey) bool {
 	return slices.ContainsFunc(q.grants[row], func(w *Waiter) bool { return w.XID == xid })
 }
 
+// hasGrants reports whether the transaction has a grant for each of the rows.
 func (q *Queue) hasGrants(xid string, rows []storage.RowKey) bool {
 	return !slices.ContainsFunc(rows, func(row storage.RowKey) bool { return !q.hasGrant(xid, row) })
 }

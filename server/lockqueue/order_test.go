@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lines drives the order of a Queue alone. Its methods return the requests that they wake.
+// orderDriver exercises only the ordering logic of a Queue. Its methods return the requests that they wake.
 type lines struct{ *Queue }
 
 func (q lines) woken(change func()) (woken []*Waiter) {
@@ -40,8 +40,8 @@ func (q lines) Grant(w *Waiter, leaseEnd int64) (woken []*Waiter, ok bool) {
 	return woken, ok
 }
 
-// model is a small store of locks with the requests that wait for them. A request that is
-// tried may be answered later, when locks have been released in between.
+// model is a small store of locks, with the requests that wait for them. The outcome of a try may be delivered late,
+// after locks have been released.
 type model struct {
 	q       lines
 	locks   map[storage.RowKey]string
@@ -50,7 +50,7 @@ type model struct {
 	waiting []*Waiter
 }
 
-// attempt is a request that the store has decided on; the Queue does not know yet.
+// attempt is a try that the store has decided, but whose outcome has not reached the Queue yet.
 type attempt struct {
 	w      *Waiter
 	holder string
@@ -95,8 +95,8 @@ func (m *model) end(xid string) {
 	m.try(m.q.Released(xid))
 }
 
-// Whatever the order of events, each request gets its locks once when all transactions that do
-// not wait end: no release is missed, and no order of waiting blocks anybody.
+// For any order of events, each request gets its locks exactly once, provided that every transaction that is not
+// waiting ends. So no release is missed, and the order of the lines never blocks a request forever.
 func TestEveryRequestIsServedOnce(t *testing.T) {
 	for seed := range uint64(3000) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -133,7 +133,7 @@ func TestEveryRequestIsServedOnce(t *testing.T) {
 	}
 }
 
-// holders are the transactions with locks that know of them, in order.
+// holders returns the sorted XIDs of the transactions that hold locks and have already received that outcome.
 func (m *model) holders() (all []string) {
 	for _, holder := range m.locks {
 		told := !slices.ContainsFunc(m.tried, func(a *attempt) bool { return a.holder == "" && a.w.XID == holder })
@@ -145,7 +145,8 @@ func (m *model) holders() (all []string) {
 	return all
 }
 
-// A transaction that was told that its row is free asks for the lock at once, whoever came meanwhile.
+// A transaction that has been granted a row can register its lock immediately, ahead of the requests that arrived after
+// the grant.
 func TestTheOneCalledIsNotBehindItself(t *testing.T) {
 	q := lines{New()}
 	rows := []storage.RowKey{"row"}
@@ -166,7 +167,8 @@ func TestTheOneCalledIsNotBehindItself(t *testing.T) {
 	require.Equal(t, []*Waiter{other}, q.Remove(question))
 }
 
-// Two requests read the store at the same time, and both find the row free.
+// Two requests are tried at the same time, and both find the row free. After one has been granted the row, the other
+// must be tried again.
 func TestAnOvertakenRequestIsTriedAgain(t *testing.T) {
 	q := lines{New()}
 	rows := []storage.RowKey{"row"}
@@ -177,7 +179,7 @@ func TestAnOvertakenRequestIsTriedAgain(t *testing.T) {
 	require.Equal(t, []*Waiter{late}, q.Expire(1))
 	_, ok := q.Grant(late, 100)
 	require.True(t, ok)
-	q.Remove(late) // it has registered
+	q.Remove(late) // late has registered its branch.
 	next, ok := q.Grant(first, 100)
 	require.False(t, ok)
 	require.Equal(t, []*Waiter{first}, next)
@@ -209,7 +211,8 @@ func TestAnAdoptedRequestMayHaveMissedARelease(t *testing.T) {
 	require.Empty(t, q.Refused(w, "a"))
 }
 
-// Otherwise two transactions would wait for each other in a cycle that the deadlock detector cannot see.
+// A transaction that blocks others skips the line. Otherwise two transactions could wait for each other in a cycle that
+// the deadlock detector cannot see.
 func TestATransactionThatIsWaitedForPassesTheQueue(t *testing.T) {
 	q := lines{New()}
 	both := &Waiter{XID: "waiter", Rows: []storage.RowKey{"held", "free"}}
@@ -222,7 +225,8 @@ func TestATransactionThatIsWaitedForPassesTheQueue(t *testing.T) {
 	require.Len(t, q.Add(&Waiter{XID: "holder", Rows: []storage.RowKey{"free"}}), 1)
 }
 
-// The head of a line that is being tried again waits for nobody, so no cycle leads through the one that it waited for.
+// While the head of a line is being tried again, it waits for no transaction. Its former blocker must therefore not be
+// used to close a cycle.
 func TestAReleasedGrantClosesNoCycle(t *testing.T) {
 	q := New()
 	row := storage.NewRowKey("db", "t", "1")
@@ -235,7 +239,8 @@ func TestAReleasedGrantClosesNoCycle(t *testing.T) {
 	q.Step(Resume{Waiter: head, Now: 1})
 	require.Equal(t, "b", head.blocker)
 
-	// a has locked the row first. b's registration is refused, and its wait stays in the graph in case it asks again.
+	// Transaction a has locked the row first. The registration of b is refused, and its wait stays in the graph in case
+	// b asks again.
 	locked := &storage.LockHeld{Key: row, Holder: storage.Lock{XID: "a", BranchID: 1, Status: protocol.StatusBegin}}
 	q.Step(Conflict{Waiter: &Waiter{Kind: Poller, XID: "b", Rows: []storage.RowKey{row}}, Held: locked, Now: 1})
 	q.Step(ReleaseHolder{XID: "b", Holder: "b"})

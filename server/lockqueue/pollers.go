@@ -18,7 +18,7 @@ const (
 	// maxLost is the number of times that a poller may lose a row to queued writers before its placeholder moves ahead
 	// of them.
 	maxLost = 6
-	// seniority is the lead in refusals that a poller needs over another poller for its placeholder's grant to keep
+	// seniorityLead is the lead in refusals that a poller needs over another poller for its placeholder's grant to keep
 	// that poller out.
 	seniority = 4
 )

@@ -259,6 +259,7 @@ func (q *Queue) decided(e Decided) {
 	delete(q.refusals, e.XID)
 }
 
+// tick ends the waits, grants and recorded refusals that have expired.
 func (q *Queue) tick(now int64) {
 	q.graph.Expire(now)
 	q.yieldToRollbacks(now)

@@ -14,20 +14,21 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// The transcripts in testdata show what the queue does. Each command names a transaction, and may set the clock with
-// at=MILLISECONDS. Its output has the answers that follow, and then each row with its locks, grants and line. Run with
-// -rewrite to write them anew.
+// The transcripts in testdata show the behavior of the queue. Each command names a transaction T, and may set the clock
+// with at=MILLISECONDS. Its output lists the resulting replies, and then each row with its locks, grants and line. Run
+// the test with -rewrite to regenerate the outputs.
 //
-//	reserve T rows=(1,2)   a Reservation; it waits 5000 ms, or wait=N; other-rows says that it keeps local locks
-//	register T rows=1      a registration by Qiao's SDK, which does not wait without wait=N; with keeps-rows it is Urgent
-//	poll T rows=1          a registration by Seata's client; keeps-rows says that it keeps them locked between polls
+//	reserve T rows=(1,2)   a Reservation that waits 5000 ms, or wait=N; other-rows means that the client holds local locks
+//	register T rows=1      a registration by Qiao's SDK, which waits only with wait=N; keeps-rows makes it Urgent
+//	poll T rows=1          a registration by Seata's client; keeps-rows means that the rows stay locked between polls
 //	await T rows=1         a wait for the decision of the row's holder
-//	release T              ends its reservations
+//	release T              ends the reservations of T
 //	commit T, rollback T   the decision; a rollback keeps its locks until "undone T"
-//	tick, new              the due-loop; an empty queue and store
+//	tick                   runs the due-loop once
+//	new                    starts again with an empty queue and store
 //
-// Requests for shared locks have shared, or shared=GROUP. With times=N a command is repeated.
-// A query's reserve and await have for-read.
+// The argument shared, or shared=GROUP, requests shared locks. times=N repeats a command. for-read marks a reserve or
+// await that a query makes.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		n := newNode()
@@ -49,7 +50,7 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// node is a coordinator in miniature, whose store answers at once.
+// node is a minimal coordinator, whose store responds immediately.
 type node struct {
 	queue *Queue
 	locks map[storage.RowKey][]storage.Lock
@@ -226,5 +227,5 @@ func describe(w *Waiter) string {
 	case w.state == behind:
 		return name + " stands behind"
 	}
-	return name + " is lost" // every try has ended
+	return name + " is lost" // This state is unexpected, because every try has ended by now.
 }

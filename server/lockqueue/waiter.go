@@ -47,8 +47,10 @@ func (k Kind) Lease() time.Duration {
 // Polls reports whether the kind is Poller or YieldingPoller.
 func (k Kind) Polls() bool { return k == Poller || k == YieldingPoller }
 
+// actsForPoller reports whether the kind is a poller's request or its placeholder.
 func (k Kind) actsForPoller() bool { return k.Polls() || k == Placeholder }
 
+// barges reports whether a request of this kind ignores the line and the grants.
 func (k Kind) barges() bool { return k == Urgent || k.Polls() }
 
 // usesGrants reports whether a request of this kind may follow a reservation of its transaction, and so use the grant.
@@ -175,6 +177,7 @@ func (w *Waiter) canRestart() bool { return w.Kind.usesGrants() && w.LocalLocks 
 // halftime returns the time at which half of the permitted wait has passed.
 func (w *Waiter) halftime() int64 { return (w.Since + w.AnswerBy) / 2 }
 
+// sharesWith reports whether both requests want a shared lock on the row, in the same lock group.
 func (w *Waiter) sharesWith(other *Waiter, row storage.RowKey) bool {
 	return w.Shared[row] && other.Shared[row] && w.Groups[row] == other.Groups[row]
 }

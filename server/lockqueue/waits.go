@@ -46,6 +46,7 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 		if cycle == nil {
 			return ""
 		}
+		// The cycle starts with w's own wait, so the index 0 refers to w.
 		if i := slices.IndexFunc(cycle, q.isRevocable); i >= 0 {
 			q.revokeReadGrants(cycle[i])
 			if i == 0 { // w itself waited for the revoked grant, and is tried again.

@@ -185,7 +185,7 @@ func (c *Client) get(ctx context.Context, path string, q values, into any) error
 	return c.do(ctx, http.MethodGet, path, q, nil, into)
 }
 
-// do sends a request and decodes the JSON response into the value that into points to.
+// do sends a request and decodes the JSON response into result, which must be a pointer.
 func (c *Client) do(ctx context.Context, method, path string, q values, body []byte, into any) error {
 	answer, err := c.send(ctx, method, path, q, body)
 	if err != nil {
@@ -269,7 +269,7 @@ func (c *Client) send(ctx context.Context, method, path string, q values, body [
 	return nil, failure(answer, text)
 }
 
-// failure converts an error response with the body text to an error.
+// errorFromResponse converts a response with an error status to an error. text is the response's body.
 func failure(answer *http.Response, text []byte) error {
 	var e Error
 	if json.Unmarshal(text, &e) == nil && e.Message != "" {

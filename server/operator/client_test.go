@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A server with too many connections closes further ones. It runs, so nobody is told to start it.
+// A server with too many connections closes new ones. The server is running, so the error must not claim that no server
+// answers.
 func TestAServerThatClosesConnections(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewUnstartedServer(nil)
@@ -29,10 +30,11 @@ func TestAServerThatClosesConnections(t *testing.T) {
 	require.NotContains(t, err.Error(), "no server answers")
 }
 
-// A frozen server still accepts connections. An operator who waits for it is told to ask another node.
+// A frozen server still accepts connections. When the request times out, the error advises the operator to ask another
+// node.
 func TestAServerThatStandsStill(t *testing.T) {
 	t.Parallel()
-	server := httptest.NewUnstartedServer(nil) // its port is open
+	server := httptest.NewUnstartedServer(nil) // The port is open, but requests are never served.
 	defer server.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 	"strconv"
 )
 
-// give encodes body as JSON, sends the request, and decodes the response like do.
+// doJSON encodes body as JSON, sends the request, and decodes the JSON response into result.
 func (c *Client) give(ctx context.Context, method, path string, body, into any) error {
 	text, err := json.Marshal(body)
 	if err != nil {

@@ -33,8 +33,10 @@ type aliases struct {
 
 	// spellings maps a normalized address to the resource IDs that spell it.
 	spellings map[database][]string
-	// names maps a database identity, as reported in ext.Hello.Databases, to the resource IDs that have reported it.
+	// byIdentity maps a database identity, as reported in ext.Hello.Databases, to the resource IDs that have reported
+	// it.
 	names map[string][]string
+	// pairCount is the number of pairs of aliases. It never exceeds maxSightings.
 	pairs int
 }
 
@@ -89,7 +91,7 @@ func (a *aliases) spellingsOf(resource string) []string {
 	return []string{resource}
 }
 
-// pair makes every ID in some an alias of every ID in others, and vice versa, as far as the limits allow.
+// pair makes every ID in leftIDs an alias of every ID in rightIDs, and vice versa, as far as the limits allow.
 func (a *aliases) pair(some, others []string) {
 	for _, one := range some {
 		for _, two := range others {
@@ -105,6 +107,7 @@ func (a *aliases) pair(some, others []string) {
 	}
 }
 
+// lookup returns the aliases of a resource. It needs no lock, because pair never modifies a list that it has stored.
 func (a *aliases) of(resource string) []string {
 	found, _ := a.others.Load(resource)
 	others, _ := found.([]string)

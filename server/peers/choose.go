@@ -50,7 +50,7 @@ type request struct {
 	done                 func(protocol.Message, error)
 }
 
-// send sends the request to the best channel that is not in ended. That list holds the channels that turned out to be
+// send sends the request to the best channel that is not in closed. That list holds the channels that turned out to be
 // closed before they received the request. They may still be in the registry, because another node's reply can arrive
 // before its notice that the channel has closed.
 func (r *Registry) send(s *request, ended []*Channel) {

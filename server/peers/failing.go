@@ -39,12 +39,12 @@ const (
 // failures records the channels at which phase-two requests have failed. When both locks are needed, Registry.mu must
 // be locked before mu.
 type failures struct {
-	// any is true while branches is not empty. It lets requests skip the lock in the normal case.
+	// hasRecords is true while branches is not empty. It lets requests skip the lock in the normal case.
 	any atomic.Bool
 
 	mu       sync.Mutex
 	branches map[branchKey]*failedBranch
-	// swept is the time of the last removal of expired records.
+	// lastSweep is the time of the last removal of expired records.
 	swept time.Time
 }
 
@@ -130,6 +130,7 @@ func (f *failures) branch(key branchKey) *failedBranch {
 	return b
 }
 
+// sweep removes expired records, at most once per failedBranchExpiry. The caller must hold f.mu.
 func (f *failures) sweep(now time.Time) {
 	if now.Sub(f.swept) < failedBranchExpiry {
 		return
@@ -147,6 +148,7 @@ func (b *failedBranch) failedAt(c *Channel, sent, now time.Time, answered bool) 
 		b.unansweredSince = sent
 	}
 	b.last = now
+	// Move c to the end of tried. If c is new and the list is full, drop the oldest entry.
 	i := slices.Index(b.tried, c.number)
 	switch {
 	case i >= 0:
@@ -162,7 +164,7 @@ func (b *failedBranch) wasLastAt(c *Channel) bool {
 	return len(b.tried) > 0 && b.tried[len(b.tried)-1] == c.number
 }
 
-// avoidFailing returns the channel that should get a request. That is normally first, the channel that the rules of
+// avoidFailing returns the channel that should get a request. That is normally preferred, the channel that the rules of
 // Send have chosen. After failures, it may be another replica of the same application.
 func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOrder, excluded []*Channel) *Channel {
 	f := &r.failed
@@ -179,12 +181,14 @@ func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOr
 	if b == nil {
 		b = new(failedBranch)
 	}
+
 	best := first
 	if len(b.tried) > 0 || first.isPassedOver(resource, now) {
 		// Stay with the last channel while its call may still be running. That process merges the repeated request with
 		// the running call, whereas another process would run the application's code concurrently. AT need not stay,
 		// because its undo record makes concurrent attempts safe.
 		stays := o.Type != protocol.TypeAT && now.Sub(b.unansweredSince) < mayRunFor
+		// Ranks are compared element by element, and the lowest rank wins.
 		rank := func(c *Channel) []int {
 			return []int{
 				penalty(!stays || !b.wasLastAt(c)),
@@ -199,6 +203,7 @@ func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOr
 		}
 		best = slices.MinFunc(r.replicasOf(first, s, excluded), func(x, y *Channel) int { return slices.Compare(rank(x), rank(y)) })
 	}
+	// If the chosen channel has been failing, this request is its trial, so postpone the next trial.
 	if trial, failing := best.streaks[resource]; failing {
 		trial.nextTrial = now.Add(trialInterval)
 		best.streaks[resource] = trial

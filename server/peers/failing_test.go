@@ -16,16 +16,18 @@ import (
 
 const localDatabase = "jdbc:mysql://localhost:3306/shop"
 
-// replicas are processes with one-letter names. The first one has registered the branches.
+// replicas simulates the processes of an application. Each process has a one-letter name. The first process has
+// registered the branches.
 type replicas struct {
 	*world
 	t        *testing.T
 	kind     protocol.BranchType
 	rollback bool
 	resource string
-	// failing answer that they have failed, and silent do not answer.
+	// failing names the replicas that respond with a failure, and silent names the replicas that do not respond.
 	failing, silent string
-	asked           string
+	// asked names the replicas that have received a request, in order.
+	asked string
 }
 
 func newReplicas(t *testing.T, kind protocol.BranchType, rollback bool) *replicas {
@@ -58,7 +60,8 @@ func (r *replicas) answer(name string, m protocol.Message) (protocol.Message, er
 	return &protocol.BranchCommitResult{BranchOutcome: protocol.BranchOutcome{XID: o.XID, BranchID: o.BranchID, Status: status}}, nil
 }
 
-// finish sends a branch's request until it succeeds, at most so often, and returns who got it.
+// finish sends a branch's phase-two request until it succeeds or the attempts are used up. It returns the names of the
+// replicas that received the request, in order.
 func (r *replicas) finish(branch int64, attempts int) string {
 	o := protocol.BranchOrder{XID: "h:1:2", BranchID: branch, Type: r.kind, ResourceID: r.resource}
 	var order protocol.Message = &protocol.BranchCommit{BranchOrder: o}
@@ -103,7 +106,7 @@ func TestEveryReplicaIsTriedInTurn(t *testing.T) {
 	r := newReplicas(t, protocol.TypeTCC, false)
 	r.add("q", "", "app", "10.0.0.1:1002")
 	r.add("r", "another node", "app", "10.0.0.3:1001")
-	r.add("s", "another node", "app", "10.0.0.1:1004") // perhaps p's connection to that node
+	r.add("s", "another node", "app", "10.0.0.1:1004") // This may be p's connection to the other node.
 	r.failing = "pqrs"
 	require.Equal(t, "pqrspqrsp", r.finish(1, 9))
 	r.failing = ""
@@ -121,7 +124,8 @@ func TestAffinityIsKeptWhereItMatters(t *testing.T) {
 	}
 }
 
-// A confirm that is merely slow must not run in two processes at once. AT's undo record makes that safe.
+// A confirm that is only slow must not run in two processes at once. An AT request may move to another process
+// immediately, because the undo record makes concurrent attempts safe.
 func TestAnUnansweredCallStaysWithItsReplicaForAMinute(t *testing.T) {
 	for kind, want := range map[protocol.BranchType]string{protocol.TypeTCC: "ppppq", protocol.TypeAT: "pq"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -162,7 +166,7 @@ func TestFailedBranchesAreForgotten(t *testing.T) {
 		r.failing = ""
 		r.finish(1, 1)
 		require.Len(t, r.failed.branches, maxFailedBranches-1)
-		time.Sleep(failedBranchExpiry) // the others were resolved by an operator, or by another node
+		time.Sleep(failedBranchExpiry) // Meanwhile, an operator or another node has resolved the other branches.
 		r.finish(2, 1)
 		require.Empty(t, r.failed.branches)
 	})

@@ -45,10 +45,10 @@ func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
 	require.Equal(t, 1, asked)
 }
 
-// Only processes that could have answered, and all of them, make an inquiry a failure.
+// An inquiry counts as failed only if every process that was asked supports inquiries and has failed.
 func TestFailedInquiry(t *testing.T) {
 	for name, c := range map[string]struct {
-		reports []*ext.Report // nil: a client of Seata
+		reports []*ext.Report // A nil report stands for a Seata client.
 		want    bool
 	}{
 		"nobody":        {nil, false},

@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
+// waitsForGo is the advice in errors about a rollback that needs a service with the Go SDK.
 const waitsForGo = "the rollback waits for a service that opens this database with Qiao's Go SDK: start one"
 
 // usesGoSDK reports whether the channel's client uses Qiao's Go SDK. An older node does not pass on the capabilities of

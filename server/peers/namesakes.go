@@ -26,7 +26,7 @@ func (l Location) identity() string {
 }
 
 // differs reports whether two locations appear to be different databases. Earlier releases of the SDK report no
-// catalog, so their PostgreSQL identities cannot be compared with those of newer releases.
+// catalog, so a PostgreSQL identity from such a release cannot be compared with an identity from a newer release.
 func (l Location) differs(other Location) bool {
 	comparable := l.identity() != "" && other.identity() != "" && (l.Server.Catalog == "") == (other.Server.Catalog == "")
 	return comparable && l.identity() != other.identity()

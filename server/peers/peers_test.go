@@ -19,10 +19,10 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// fakeConn answers every order with what it is told to.
+// fakeConn is a Conn that responds to every request by calling its answer function.
 type fakeConn struct {
 	answer func(protocol.Message) (protocol.Message, error)
-	err    error // of Send
+	err    error // the error that Send returns
 
 	mu   sync.Mutex
 	sent []protocol.Message
@@ -97,7 +97,8 @@ func TestChoiceInSeatasOrder(t *testing.T) {
 	require.Nil(t, w.choose("db", client, txn.AnyApplication))
 }
 
-// Two services on machines of their own, each with a database on localhost: neither undoes what the other has done.
+// Two services run on different machines, and each has a database on localhost. Neither service may be asked to roll
+// back the other's branches.
 func TestALocalDatabaseIsAnotherOneElsewhere(t *testing.T) {
 	for _, db := range []string{"jdbc:mysql://localhost:3306/shop", "jdbc:postgresql://127.0.0.1:5432/shop", "app:secret@tcp([::1]:3306)/shop"} {
 		w := newWorld()
@@ -107,12 +108,12 @@ func TestALocalDatabaseIsAnotherOneElsewhere(t *testing.T) {
 		require.False(t, w.Serves(db, "order:10.0.0.1:1001", txn.AnyApplication), db)
 		beside := w.rm(t, "stock", "10.0.0.1:1002", db)
 		require.Same(t, beside, w.choose(db, "order:10.0.0.1:1001", txn.AnyApplication), db)
-		replica := w.rm(t, "order", "10.0.0.3:1001", db) // each may reach it by a proxy beside it
+		replica := w.rm(t, "order", "10.0.0.3:1001", db) // Replicas may reach one database through a local proxy.
 		require.Same(t, replica, w.choose(db, "order:10.0.0.1:1001", txn.AnyApplication), db)
 	}
 }
 
-// A saga's order names no client: whoever registered application#group will do.
+// A saga's phase-two request names no client, so it may go to any channel that has registered application#group.
 func TestSagaGoesToAnyChannelOfItsResource(t *testing.T) {
 	w := newWorld()
 	saga := w.rm(t, "app", "10.0.0.1:1001", "app#group")
@@ -129,7 +130,7 @@ func TestMalformedClientID(t *testing.T) {
 	require.Same(t, c, w.choose("db", "nonsense", txn.AnyApplication))
 }
 
-// Java takes the first colon for the end of the application.
+// An application ID may contain colons, although Seata's Java server assumes that the ID ends at the first colon.
 func TestApplicationWithColons(t *testing.T) {
 	w := newWorld()
 	for _, address := range []string{"10.0.0.1:1001", "[::1]:1001"} {
@@ -138,8 +139,8 @@ func TestApplicationWithColons(t *testing.T) {
 	}
 }
 
-// Channels of one application on one address stand in for each other, as in
-// Seata, but after those that know the resource.
+// As in Seata, the channels of one application at one IP address can stand in for each other. Channels that have
+// registered the resource themselves are preferred.
 func TestStandIn(t *testing.T) {
 	w := newWorld()
 	first := w.rm(t, "app", "10.0.0.1:1001", "db1")
@@ -186,8 +187,7 @@ func TestRegistrationsMerge(t *testing.T) {
 	require.ErrorIs(t, err, ErrEnded)
 }
 
-// The old connection's end must not take the new one away that came from the
-// same port.
+// When a client reconnects from the same port, closing the old channel must not remove the new channel.
 func TestReconnectFromTheSamePort(t *testing.T) {
 	w := newWorld()
 	old := w.rm(t, "app", "10.0.0.1:1001", "db")
@@ -196,8 +196,8 @@ func TestReconnectFromTheSamePort(t *testing.T) {
 	require.Same(t, again, w.choose("db", "app:10.0.0.1:1001", txn.SameApplication))
 }
 
-// A proxy carries two replicas of a service over one connection of gRPC, so that they have one address. When one of them ends, the
-// other gets the orders.
+// A proxy carries two replicas of a service over one gRPC connection, so both have the same address. When one replica
+// disconnects, the other gets the phase-two requests.
 func TestTwoClientsBehindOneConnection(t *testing.T) {
 	w := newWorld()
 	first := w.rm(t, "app", "10.0.0.1:1001", "db")
@@ -211,7 +211,7 @@ func TestTwoClientsBehindOneConnection(t *testing.T) {
 	require.Empty(t, w.clients)
 }
 
-// The connection of a client may end before all is handled that was read from it.
+// A message that was read before a connection ended may be handled after its channel has been closed.
 func TestAResourceIsWithdrawnAfterTheEnd(t *testing.T) {
 	w := newWorld()
 	c := w.rm(t, "app", "10.0.0.1:1001", "db")
@@ -220,8 +220,8 @@ func TestAResourceIsWithdrawnAfterTheEnd(t *testing.T) {
 	require.Equal(t, Stats{}, w.Stats())
 }
 
-// A process that took over the port of a dead one, but not its resource, is no
-// better than any other.
+// A new process that reuses the port of a dead process, but does not serve its resource, is not preferred to other
+// processes.
 func TestNewProcessOnTheOldPort(t *testing.T) {
 	w := newWorld()
 	w.rm(t, "app", "10.0.0.1:1001", "db").Close()
@@ -247,7 +247,7 @@ func TestUnregister(t *testing.T) {
 	first.Unregister("db1,db2,unknown")
 	require.Same(t, second, w.choose("db1", "app:10.0.0.7:1", txn.SameApplication))
 	require.Nil(t, w.choose("db2", "app:10.0.0.7:1", txn.SameApplication))
-	w.open("10.0.0.3:1").Unregister("db1") // never registered: nothing to do
+	w.open("10.0.0.3:1").Unregister("db1") // This has no effect, because the channel has never registered.
 }
 
 func TestTooManyResources(t *testing.T) {
@@ -376,7 +376,8 @@ func TestSimilarResourceIDsAreWarnedOf(t *testing.T) {
 	}
 }
 
-// What the services know of their databases counts, not how they write the names.
+// The database identities that services report decide whether two resource IDs are one database, however the IDs are
+// spelled.
 func TestOneDatabaseUnderTwoNames(t *testing.T) {
 	w := newWorld()
 	serve := func(application, address, resource, database string) *Channel {
@@ -390,7 +391,7 @@ func TestOneDatabaseUnderTwoNames(t *testing.T) {
 	require.Contains(t, w.log.String(), "two resource ids are one database")
 	serve("stock", "10.0.0.7:1", "jdbc:mysql://10.0.0.9:3306/other", "y1")
 	serve("points", "10.0.0.3:1", "jdbc:mysql://localhost:3306/points", "p1")
-	serve("points", "10.0.0.4:1", "jdbc:mysql://127.0.0.1:3306/points", "p2") // another machine, and its own database
+	serve("points", "10.0.0.4:1", "jdbc:mysql://127.0.0.1:3306/points", "p2") // This is another machine with its own database.
 	w.rm(t, "java", "10.0.0.5:1", "jdbc:mysql://10.0.0.9/other")
 	require.Equal(t, []Double{
 		{Names: [2]string{"jdbc:mysql://10.0.0.9/other", "jdbc:mysql://10.0.0.9:3306/other"}, Applications: [2]string{"java", "stock"}},
@@ -399,7 +400,7 @@ func TestOneDatabaseUnderTwoNames(t *testing.T) {
 	stock.Close()
 	require.Len(t, w.Doubles(), 1)
 	serve("sales", "10.0.0.1:3", "jdbc:postgresql://db/sales", "s1")
-	serve("taxes", "10.0.0.1:4", "jdbc:postgresql://db:5432/sales", "s2") // which was started again meanwhile, or has another undo_log
+	serve("taxes", "10.0.0.1:4", "jdbc:postgresql://db:5432/sales", "s2") // The database has restarted, or this service uses another undo_log.
 	require.Contains(t, w.Doubles(), Double{Names: [2]string{"jdbc:postgresql://db/sales", "jdbc:postgresql://db:5432/sales"}, Applications: [2]string{"sales", "taxes"}})
 }
 
@@ -415,8 +416,8 @@ func TestParseVersion(t *testing.T) {
 	}
 }
 
-// Whatever happens, an order goes to an open channel, to one that may have it,
-// and the tables empty when the last channel ends.
+// After any sequence of operations, a phase-two request goes only to a channel that is open and eligible for it. The
+// registry's maps are empty once the last channel has closed.
 func TestAnyHistory(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWorld()

@@ -33,7 +33,7 @@ func TestWhoNamesNoResourcesIsAskedLast(t *testing.T) {
 	require.ErrorIs(t, near.RegisterUnnamed(who), ErrEnded)
 }
 
-// A late request about a resource that was withdrawn does not bring it back.
+// A late request about a resource that the client has unregistered does not register the resource again.
 func TestNothingIsProvedOfWhoWithdrawsResources(t *testing.T) {
 	w := newWorld()
 	c := w.open("10.0.0.1:1")
@@ -44,7 +44,8 @@ func TestNothingIsProvedOfWhoWithdrawsResources(t *testing.T) {
 	require.Equal(t, []string{"credit"}, c.Resources())
 }
 
-// Java's consumers of a TCC service register its branches up to 2.0, and could not confirm them: only the provider has the action.
+// Up to Seata 2.0, the Java consumer of a TCC service registers its branches. The consumer cannot confirm them, because
+// only the provider has the action.
 func TestABranchProvesNothingOfWhoNamesItsResources(t *testing.T) {
 	w := newWorld()
 	consumer := w.rm(t, "shop", "10.0.0.1:1", "db")
@@ -53,7 +54,8 @@ func TestABranchProvesNothingOfWhoNamesItsResources(t *testing.T) {
 	require.Same(t, provider, w.choose("reserve", consumer.Identity().ClientID, txn.SameApplication))
 }
 
-// Java registers its resources as one list with commas, and its branches under the whole id.
+// A Java client registers its resources as a comma-separated list, which splits an ID that contains a comma. Its
+// branches use the whole ID.
 func TestAResourceWithACommaIsProved(t *testing.T) {
 	const hosts = "jdbc:mysql://a:3306,b:3306/shop"
 	w := newWorld()
@@ -62,7 +64,8 @@ func TestAResourceWithACommaIsProved(t *testing.T) {
 	require.Same(t, c, w.choose(hosts, c.Identity().ClientID, txn.SameApplication))
 }
 
-// Another node tells of it in a list, and a client that has reconnected has proved nothing yet.
+// A resource ID with a comma must also be found by its parts. Another node announces the ID in a comma-separated list,
+// and a client that has just reconnected has not used the whole ID yet.
 func TestAResourceWithACommaIsKnownByItsParts(t *testing.T) {
 	const hosts = "jdbc:mysql://a:3306,b:3306/shop"
 	w := newWorld()

@@ -64,7 +64,7 @@ type Registry struct {
 	// unnamed maps an application to its channels that were registered with RegisterUnnamed.
 	unnamed map[string]map[*Channel]struct{}
 	watches map[*Watch]struct{}
-	// numbered counts the channels ever opened.
+	// lastNumber is the number of the most recently opened channel.
 	numbered uint64
 }
 
@@ -336,7 +336,7 @@ func (c *Channel) setIdentity(id Identity) {
 	c.join(key)
 }
 
-// join adds the channel to the host with the given key, creating the host if necessary. The caller must hold
+// joinHost adds the channel to the host with the given key, creating the host if necessary. The caller must hold
 // Registry.mu.
 func (c *Channel) join(key hostKey) {
 	r := c.registry
@@ -357,7 +357,7 @@ func (c *Channel) join(key hostKey) {
 	}
 }
 
-// leave undoes join. The caller must hold Registry.mu.
+// leaveHost undoes joinHost. The caller must hold Registry.mu.
 func (c *Channel) leave() {
 	h := c.host
 	if h == nil {
@@ -378,6 +378,8 @@ func (c *Channel) leave() {
 	if len(h.channels) > 0 {
 		return
 	}
+
+	// This was the host's last channel.
 	delete(r.hosts, c.hostKey)
 	for resource := range h.resources {
 		r.withdraw(c.hostKey, resource)
@@ -420,7 +422,7 @@ func (r *Registry) serve(key hostKey, h *host, resource string) {
 	hosts[key] = h
 }
 
-// withdraw undoes serve. The caller must hold r.mu.
+// removeServingHost undoes addServingHost. The caller must hold r.mu.
 func (r *Registry) withdraw(key hostKey, resource string) {
 	hosts := r.resources[resource]
 	delete(hosts, key)

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// remote is a resource manager that is connected to another node.
+// remote registers a resource manager that is connected to another node.
 func (w *world) remote(t require.TestingT, node, application, address, resources string) *Channel {
 	c := w.OpenRemote(node, newFakeConn(), netip.MustParseAddrPort(address))
 	_, err := c.RegisterRM(&protocol.Identity{Version: "2.5.0", ApplicationID: application, Group: "g"}, resources, false)
@@ -20,10 +20,10 @@ func (w *world) remote(t require.TestingT, node, application, address, resources
 	return c
 }
 
-// Each row lists who is connected, "application address resources" with "@node"
-// for one at another node, in the order in which an order for a branch that
-// app:10.0.0.1:1001 registered goes to them: to the first, and when that is gone to
-// the second, and so on. Those behind the bar get none.
+// Each case lists the connected clients as "application address resources", followed by "@node" for a client of another
+// node. The clients are in order of preference for a branch that app:10.0.0.1:1001 has registered. The phase-two
+// request goes to the first client, to the second when the first is gone, and so on. The clients after "|" never get
+// the request.
 func TestChoiceAmongNodes(t *testing.T) {
 	for _, test := range []struct {
 		name     string
@@ -76,7 +76,7 @@ func TestChoiceAmongNodes(t *testing.T) {
 	}
 }
 
-// connect makes the channels of a text of TestChoiceAmongNodes.
+// connect opens the channels that a case of TestChoiceAmongNodes lists.
 func (w *world) connect(t *testing.T, text string) []*Channel {
 	var channels []*Channel
 	for line := range strings.Lines(text) {
@@ -92,8 +92,8 @@ func (w *world) connect(t *testing.T, text string) []*Channel {
 	return channels
 }
 
-// Two nodes may see a client each that comes from the same port of one address: the
-// end of the one does not end the other.
+// Two nodes may each have a client with the same IP address and port. Closing one of these channels must not remove the
+// other.
 func TestSamePortAtTwoNodes(t *testing.T) {
 	const client = "app:10.0.0.1:1001"
 	w := newWorld()
@@ -101,7 +101,7 @@ func TestSamePortAtTwoNodes(t *testing.T) {
 	there := w.remote(t, "b", "app", "10.0.0.1:1001", "db")
 	third := w.remote(t, "c", "app", "10.0.0.1:1001", "db")
 	require.Same(t, here, w.choose("db", client, txn.SameApplication))
-	again := w.remote(t, "b", "app", "10.0.0.1:1001", "db") // it has reconnected
+	again := w.remote(t, "b", "app", "10.0.0.1:1001", "db") // The client of node b has reconnected.
 	there.Close()
 	here.Close()
 	require.Contains(t, []*Channel{again, third}, w.choose("db", client, txn.SameApplication))
@@ -114,7 +114,7 @@ func TestSamePortAtTwoNodes(t *testing.T) {
 	require.Empty(t, w.resources)
 }
 
-// Other nodes tell their clients themselves.
+// Each node asks only its own clients to delete old undo records.
 func TestUndoLogsOfOtherNodesAreTheirs(t *testing.T) {
 	w := newWorld()
 	w.remote(t, "b", "app", "10.0.0.1:1001", "db")
@@ -124,7 +124,7 @@ func TestUndoLogsOfOtherNodesAreTheirs(t *testing.T) {
 	require.Len(t, here.conn.(*fakeConn).told(), 1)
 }
 
-// A watch tells of clients that are connected here, and of those alone.
+// A watch reports only the resource managers that are connected to this node.
 func TestWatchTellsOfLocalResourceManagers(t *testing.T) {
 	w := newWorld()
 	early := w.rm(t, "app", "10.0.0.1:1001", "db,a")

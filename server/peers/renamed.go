@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// maxNames limits the number of resources that renamed lists.
+// maxHintResources limits the number of resources that renameHint lists.
 const maxNames = 3
 
 // renamed returns a hint to append to the error about a resource that no client serves. The hint names the branch's

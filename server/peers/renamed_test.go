@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// A service that runs, but names its database otherwise than before, is told from one that is away.
+// The error distinguishes a service that is connected but uses a new resource ID from a service that is not connected.
 func TestARenamedResourceIsRecognized(t *testing.T) {
 	w := newWorld()
 	w.rm(t, "order", "10.0.0.1:4000", "jdbc:mysql://localhost:3306/shop,pay")

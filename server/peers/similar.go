@@ -38,6 +38,7 @@ func (c *Channel) locate(resourceIDs string, hello ext.Hello) (changed []string,
 		r.databases[resource] = now
 		changed = append(changed, resource)
 		for other, at := range r.databases {
+			// Report only the IDs that did not already share a database with this resource.
 			if other == resource || !now.sameDatabase(at) || before.sameDatabase(at) {
 				continue
 			}
@@ -69,6 +70,7 @@ func (r *Registry) warnOfSimilar(resource, application string) {
 	}
 }
 
+// warnOfPair logs a problem with two resource IDs, and its remedy.
 func (r *Registry) warnOf(resource, other, problem, application string) {
 	r.logger.Warn(problem+": let all services write the id alike, or set it explicitly",
 		"resource", protocol.HideCredentials(resource), "application", application, "other", protocol.HideCredentials(other))

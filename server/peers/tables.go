@@ -59,7 +59,7 @@ func (t *tableUses) setCatalog(resource, catalog string) {
 	t.catalogs[resource] = catalog
 }
 
-// note records that a resource uses a table. If this use is new, note returns the other resources of the same database
+// record records that a resource uses a table. If this use is new, it returns the other resources of the same database
 // whose uses conflict with it. Two uses conflict if at least one is a write.
 func (t *tableUses) note(resource, table string, writes bool) (others []string) {
 	t.mu.RLock()

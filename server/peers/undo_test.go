@@ -43,7 +43,7 @@ func TestDeleteUndoLogsEvery(t *testing.T) {
 	})
 }
 
-// Seata's clients before 0.8 close the connection on a message they do not know.
+// Seata's clients before 0.8 close the connection when they receive an unknown message.
 func TestOldClientsAreNotToldToDeleteUndoLogs(t *testing.T) {
 	w := newWorld()
 	for version, want := range map[string]int{"0.6.1": 0, "0.7.1": 0, "0.8.0": 1, "": 1} {

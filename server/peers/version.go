@@ -14,7 +14,7 @@ type Version int64
 // when it receives the message.
 var versionUndoLogDelete = NewVersion(0, 8, 0)
 
-// NewVersion returns the Version major.minor.patch.
+// NewVersion returns the Version major.minor.patch. The minor and patch numbers take 20 bits each.
 func NewVersion(major, minor, patch int64) Version {
 	return Version(major<<40 | minor<<20 | patch)
 }

@@ -33,7 +33,8 @@ type shop struct {
 	client  *client.Client
 	api     *operator.Client
 	config  datasource.Config
-	// plain is outside global transactions, and shell is the operator's session, with unusual settings.
+	// db takes part in global transactions, and plain does not. shell is the operator's session, which has unusual
+	// settings.
 	db, plain, shell *sql.DB
 }
 
@@ -123,7 +124,8 @@ func (s *shop) rows(query string) string {
 
 func (s *shop) stock() string { return s.rows("SELECT * FROM stock ORDER BY id") }
 
-// dirty runs statements as one branch, and rolls back after another writer's statement.
+// dirty causes a dirty rollback. It runs the statements in branch as one branch, runs other as another writer, and then
+// rolls back. It returns the XID.
 func (s *shop) dirty(other string, branch ...string) (x string) {
 	require.ErrorIs(s, s.client.TM().Run(s.Context(), tm.Options{Timeout: time.Hour}, func(ctx context.Context) error {
 		x = xid.FromContext(ctx)
@@ -140,7 +142,7 @@ func (s *shop) dirty(other string, branch ...string) (x string) {
 	return x
 }
 
-// script takes n for an amount, and all other numbers for values.
+// script requests the repair script. It declares the column n an amount, and all other numeric columns plain values.
 func (s *shop) script() operator.Repair {
 	options := operator.RepairOptions{Amounts: []string{"n"}}
 	r, err := s.api.RepairSQL(s.Context(), operator.Filter{}, options)
@@ -153,7 +155,7 @@ func (s *shop) script() operator.Repair {
 	return r
 }
 
-// run runs a script twice, which must be the same as once.
+// run runs a script twice, to check that the second run has no further effect.
 func (s *shop) run(r operator.Repair) {
 	s.Helper()
 	require.NotEmpty(s, r.SQL, "%+v", r)
@@ -178,7 +180,8 @@ func (s *shop) repair(x string) {
 	s.run(r)
 }
 
-// awkward has types, each with literals for the values before, after and found.
+// awkward lists column types with values that are hard to write in SQL. Each entry has the type, and literals for the
+// values before the branch, after the branch, and as found by the rollback.
 var awkward = map[schema.Dialect][][4]string{
 	schema.MySQL: {
 		{"VARCHAR(80)", `'it''s; -- \\'`, `'桥🌉 ?'`, `'\\''; DROP TABLE stock;\n\0\r'`}, {"TEXT", "NULL", "''", "'NULL'"},
@@ -208,7 +211,8 @@ var awkward = map[schema.Dialect][][4]string{
 	},
 }
 
-// awkwardTable creates a table with one row. set returns the UPDATE that gives it the first, second or third values.
+// awkwardTable creates a table with one row and a column for each entry of awkward. set(i) returns the UPDATE that
+// gives each column its i-th value, for i from 1 to 3.
 func (s *shop) awkwardTable() (table string, set func(int) string) {
 	table, key := s.dialect.Quote("Order 'li`n\"e%s 桥"), s.dialect.Quote("select")
 	var columns [4]string
@@ -257,7 +261,7 @@ func TestAmountsAddUpWheneverOthersWrite(t *testing.T) {
 		last := s.script()
 		s.run(last)
 		require.Equal(s, "Rollbacked", s.retry(x).Status)
-		s.exec("UPDATE stock SET n = 149 WHERE id = 1") // before the second run, and by chance to a value that was found
+		s.exec("UPDATE stock SET n = 149 WHERE id = 1") // before the second run, and by chance to a value that a rollback has found
 		s.run(last)
 		s.run(stale)
 		require.Equal(s, "1 299 a, 2 100 a", s.stock())
@@ -323,7 +327,7 @@ func TestAValueThatChangedAgainStays(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
 		x := s.dirty("UPDATE stock SET note = 'b' WHERE id = 1", take)
 		r := s.script()
-		for _, again := range []string{"B", "b "} { // equal under some collations
+		for _, again := range []string{"B", "b "} { // These are equal to "b" under some collations.
 			s.exec("UPDATE stock SET note = '" + again + "' WHERE id = 1")
 			s.run(r)
 			require.Equal(s, "1 99 "+again+", 2 100 a", s.stock())

@@ -13,19 +13,22 @@ import (
 type dialect struct {
 	// setup sets the session variables on which literals and comparisons depend. begin starts a local transaction.
 	setup, begin string
-	quote        string
+	// quote is the character that encloses an identifier.
+	quote string
 	// escaped returns a literal for a text that contains backslashes or unprintable characters.
 	escaped func(text string) string
-	// bytes is the format of a binary literal.
+	// bytesFormat is the format of a binary literal.
 	bytes string
-	// untyped means that numbers are quoted too, so that the database converts them to their column's type.
+	// quotesNumbers means that numbers are quoted too, so that the database converts them to their column's type.
 	untyped bool
 	// exact maps a value's type to the format of an exact comparison between a column and a literal. It covers the
 	// types for which = would ignore a difference, such as letter case, or is not defined.
 	exact map[string]string
 	// ifChanged is the format that combines two statements, so that the second takes effect only if the first changed a
 	// row. The second statement must end in WHERE, AND or NOT, because the format appends a condition to it.
-	ifChanged                   string
+	ifChanged string
+	// The next three clauses are empty in a dialect that does not need them. fromDual completes a SELECT that has no
+	// table. overriding lets an INSERT set an identity column. forUpdate locks the selected rows.
 	dual, overriding, forUpdate string
 	undo                        undoSyntax
 }
@@ -118,7 +121,7 @@ var dialects = map[string]*dialect{
 // interpret it.
 func special(r rune) bool { return r == '\\' || !unicode.IsPrint(r) }
 
-// quoteText returns text in single quotes, with each special character written in the format escape.
+// quoteText returns text in single quotes. Each character that needs escaping is written in the format escape.
 func quoteText(text, escape string) string {
 	var b strings.Builder
 	for _, r := range strings.ReplaceAll(text, "'", "''") {
@@ -131,6 +134,7 @@ func quoteText(text, escape string) string {
 	return "'" + b.String() + "'"
 }
 
+// textLiteral returns the SQL string literal for text.
 func (d *dialect) text(text string) string {
 	if strings.ContainsFunc(text, special) {
 		return d.escaped(text)
@@ -143,6 +147,7 @@ var (
 	hexPattern    = regexp.MustCompile(`^([0-9a-f]{2})*$`)
 )
 
+// isNumber reports whether v is a number that is complete, and safe to write into SQL without quotes.
 func isNumber(v rowdiff.ColumnValue) bool {
 	return (v.Type == rowdiff.Number || v.Type == rowdiff.Float) && !v.Cut && numberPattern.MatchString(v.Text)
 }
@@ -155,6 +160,7 @@ type quoter struct {
 	failed bool
 }
 
+// identifier returns the quoted name of a table, schema or column.
 func (q *quoter) name(name string) string {
 	q.failed = q.failed || name == "" || strings.ContainsFunc(name, special)
 	return q.quote + strings.ReplaceAll(name, q.quote, q.quote+q.quote) + q.quote

@@ -118,6 +118,8 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 		}
 		statements = append(statements, setAside)
 	}
+
+	// These statements take effect after the rollback, when the undo records are gone and the note exists.
 	for _, attempt := range reapply {
 		then := "DELETE FROM qiao_repair"
 		if len(attempt.omits) > 0 {
@@ -128,6 +130,7 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 		guarded := attempt.sql + fmt.Sprintf("\n  AND NOT EXISTS (%s) AND EXISTS (%s%s)", undo, note, d.forUpdate)
 		statements = append(statements, fmt.Sprintf(d.ifChanged, guarded, then+" WHERE id = "+id+" AND"))
 	}
+
 	if len(statements) > 0 {
 		fmt.Fprintf(&s.body, "\n%s;\n%s;\nCOMMIT;\n", d.begin, strings.Join(statements, ";\n"))
 	}
@@ -159,7 +162,8 @@ func label(row *rowdiff.ChangedRow) string {
 	return ascii(text)
 }
 
-// ascii escapes a text, so that qiao_repair can hold it in any character set.
+// escapeASCII converts a text to printable ASCII, so that qiao_repair can hold it in any character set. It keeps only
+// the first 200 characters.
 func ascii(text string) string {
 	quoted := fmt.Sprintf("%+.200q", text)
 	return quoted[1 : len(quoted)-1]

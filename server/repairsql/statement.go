@@ -41,7 +41,7 @@ func (q *quoter) setAside(row *rowdiff.ChangedRow) string {
 // reapplication is a statement that repeats the other writer's change after the rollback.
 type reapplication struct {
 	sql string
-	// omits lists the changed columns that the statement does not reapply. They are left to the operator.
+	// omitted lists the changed columns that the statement does not reapply. They are left to the operator.
 	omits []string
 }
 
@@ -52,6 +52,8 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 	if row.Created {
 		return nil
 	}
+
+	// Sort the changed columns into amounts, plain values and last-update timestamps.
 	var amounts, values, times []change
 	var valueNames []string
 	for _, c := range row.Columns {
@@ -64,12 +66,14 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 			// The value that was found includes the branch's change, so it cannot simply be restored.
 			q.failed = true
 		case c.Before == c.Found:
+			// The rollback restores this value anyway.
 		case row.Change == rowdiff.Updated && rowdiff.IsUpdateTime(c.Name):
 			times = append(times, value)
 		default:
 			values, valueNames = append(values, value), append(valueNames, c.Name)
 		}
 	}
+
 	if row.Change == rowdiff.Deleted {
 		return []reapplication{{sql: q.delete(row, values)}}
 	}
@@ -157,6 +161,7 @@ func (q *quoter) delete(row *rowdiff.ChangedRow, changes []change) string {
 	return "DELETE FROM " + q.table(row) + q.where(row, changes)
 }
 
+// insert returns a statement that inserts the row, unless a row with its key exists.
 func (q *quoter) insert(row *rowdiff.ChangedRow, changes []change) string {
 	var names, values []string
 	for _, k := range row.Key {

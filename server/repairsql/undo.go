@@ -56,6 +56,7 @@ func UndoScript(transactions []Lost, options operator.RepairOptions, keep ...str
 	}
 	switch {
 	case len(s.Undecided) > 0:
+		// There is no script until the operator has classified these columns.
 	case len(xids) == 0:
 		s.SQL = s.body.String()
 	default:
@@ -74,13 +75,16 @@ func (s *script) addLost(d *dialect, t *Lost, keep []string) bool {
 	q := quoter{dialect: d}
 	xid := d.text(t.XID)
 	rows := 0
+	// insertNote returns a statement that records an obstacle. It ends in WHERE, so a condition must be appended.
 	note := func(about string) string {
 		return fmt.Sprintf("INSERT INTO qiao_undo (xid, obstacle) SELECT %s, %s%s WHERE", xid, d.text(about), d.dual)
 	}
 	var statements []string
+	// mustChangeRow adds a statement, and records the obstacle if the statement does not change its row.
 	changeOne := func(statement, about string) {
 		statements = append(statements, fmt.Sprintf(d.ifChanged, statement, note(about)+" NOT"))
 	}
+
 	for _, record := range slices.Backward(t.Records) {
 		for _, branch := range record.Branches {
 			changeOne(fmt.Sprintf("DELETE FROM %s WHERE xid = %s AND branch_id = %d AND log_status = 0", record.UndoTable, xid, branch),

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/server/repairsql"
 )
 
-// forgetful is a coordinator that accepts every branch, and never sends phase two.
+// forgetfulCoordinator accepts every branch, and never sends a phase-two request.
 type forgetful struct {
 	rm.Coordinator
 	resource *at.Resource
@@ -40,7 +40,8 @@ func (*forgetful) CheckLocks(context.Context, string, protocol.BranchType, strin
 	return nil
 }
 
-// lose runs each statement as a branch of a transaction that nobody ends. stock.sold is a counter, if it exists.
+// lose runs each statement as a branch of a transaction that is never committed or rolled back. The column stock.sold,
+// if it exists, is declared a counter.
 func (s *shop) lose(statements ...string) repairsql.Lost {
 	s.Helper()
 	c := new(forgetful)
@@ -62,7 +63,8 @@ func (s *shop) lose(statements ...string) repairsql.Lost {
 	return lost
 }
 
-// undo runs the script twice, as a client that goes on after errors. It takes n for an amount, and other numbers for values.
+// undo runs the undo script twice, like an SQL client that continues after errors. It declares the column n an amount,
+// and all other numeric columns plain values.
 func (s *shop) undo(lost ...repairsql.Lost) operator.Repair {
 	s.Helper()
 	return s.undoKeeping(nil, lost...)
@@ -122,7 +124,7 @@ func TestATransactionIsUndoneCompletelyOrNotAtAll(t *testing.T) {
 		for _, c := range []struct{ lost, later string }{
 			{"UPDATE sale SET code = 'd' WHERE id = 1", "UPDATE sale SET code = 'D' WHERE id = 1"},
 			{"DELETE FROM sale WHERE id = 2", "INSERT INTO sale VALUES (2, 'e')"},
-			{"DELETE FROM sale WHERE id = 3", "INSERT INTO sale VALUES (4, 'c')"}, // its INSERT fails with an error
+			{"DELETE FROM sale WHERE id = 3", "INSERT INTO sale VALUES (4, 'c')"}, // The script's INSERT fails with an error.
 			{"INSERT INTO sale VALUES (5, 'f')", "UPDATE sale SET code = 'g' WHERE id = 5"},
 			{"INSERT INTO sale VALUES (6, 'h')", "INSERT INTO line VALUES (1, 6)"},
 		} {

@@ -34,7 +34,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// recordSpans sets the global provider once, because the SDK's tracer stays with the first one.
+// recordSpans sets the global tracer provider only once, because the SDK's tracer keeps using the first provider.
 var recordSpans = sync.OnceValue(func() *tracetest.SpanRecorder {
 	spans := tracetest.NewSpanRecorder()
 	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans)))
@@ -47,16 +47,17 @@ type database struct {
 	dsn     func(testing.TB) string
 }
 
-// failedRollback is a statement of a global transaction, and those by which others spoil its rollback.
+// failedRollback is a test case. The statement inside runs in a global transaction, and the statements outside then
+// interfere with its rollback.
 type failedRollback struct {
 	database
 	inside  string
 	outside []string
-	// names are what the logs must still say.
+	// names is the text that the logs must still contain after redaction.
 	names string
 }
 
-// Every value of these rows contains the word "private".
+// Every value in the test's rows contains the word "private", so that a leak into a log is easy to detect.
 func TestRowsValuesReachOperatorsButNoLog(t *testing.T) {
 	sqlite := database{"sqlite", datasource.SQLite, testenv.SQLite}
 	mariadb := database{"mysql", datasource.MySQL, testenv.MariaDB}

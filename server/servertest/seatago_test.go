@@ -18,11 +18,10 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// patience ends a hang.
+// testTimeout limits each wait, so that a test fails instead of hanging.
 const patience = time.Minute
 
-// recorded is what qiao frame proxy --json wrote of a frame between a service of seata-go and our
-// coordinator.
+// recordedFrame is a frame between a seata-go service and Qiao's coordinator, as written by qiao frame proxy --json.
 type recorded struct {
 	Connection int             `json:"connection"`
 	Direction  string          `json:"direction"`
@@ -34,9 +33,9 @@ type recorded struct {
 	Body       json.RawMessage `json:"body"`
 }
 
-// The unmodified client of seata-go at commit b18bcb0, which Go's module proxy does not have, sent the
-// frames of testdata. They are sent again, with the ids that our coordinator gives this time, and each
-// answer and order must come as it came then.
+// The frames in testdata were recorded from the unmodified seata-go client at commit b18bcb0, which Go's module proxy
+// does not have. The test sends them again, with the IDs that the coordinator assigns in this run. Each response and
+// phase-two request must match the recording.
 func TestFramesOfSeataGo(t *testing.T) {
 	files, err := filepath.Glob("testdata/seatago-*.jsonl")
 	require.NoError(t, err)
@@ -58,21 +57,22 @@ func TestFramesOfSeataGo(t *testing.T) {
 	}
 }
 
-// replay is a recording that is played.
+// replay holds the state of a recording that is being replayed.
 type replay struct {
 	*testing.T
-	// address is that of the coordinator; a connection that follows others meets a new one.
+	// address is the coordinator's address. Each new connection of the recording gets a new coordinator.
 	address string
 	conns   map[int]*replayed
-	// ids has the recorded XIDs and branch ids, each before that of this run.
+	// ids holds pairs for strings.NewReplacer: a recorded XID or branch ID, followed by the corresponding ID of this
+	// run.
 	ids []string
-	// orders has the frame ids of orders by the recorded ones.
+	// orders maps the recorded frame ID of a phase-two request to its frame ID in this run.
 	orders     map[int64]int64
 	translator wiretext.Translator
 	inspector  rpc.Inspector
 }
 
-// replayed is a connection. came has frames that came before their turn.
+// replayConn is a connection of the replay. pending holds the frames that have arrived before the replay expected them.
 type replayed struct {
 	net.Conn
 	in   *bufio.Reader
@@ -82,7 +82,7 @@ type replayed struct {
 func (r *replay) connection(number int) *replayed {
 	if r.conns[number] == nil {
 		for _, c := range r.conns {
-			require.NoError(r, c.Close()) // the coordinator has restarted
+			require.NoError(r, c.Close()) // In the recording, the coordinator restarted at this point.
 		}
 		r.address = servertest.Start(r.T)
 		c, err := net.Dial("tcp", r.address)
@@ -113,7 +113,7 @@ func (r *replay) play(line []byte) {
 	require.NoError(r, err)
 }
 
-// expect waits for a frame like the recorded one.
+// expect waits for a frame that corresponds to the recorded frame want, and compares their bodies.
 func (r *replay) expect(c *replayed, want recorded) {
 	for i := 0; ; i++ {
 		if i == len(c.came) {
@@ -151,7 +151,7 @@ func (r *replay) receive(c *replayed) (f recorded) {
 	return f
 }
 
-// learn notes the ids that an answer gives.
+// mapIDs adds the XID and branch ID of a received frame to r.ids, if they differ from the recorded IDs.
 func (r *replay) learn(want, got json.RawMessage) {
 	type ids struct {
 		XID    string      `json:"xid"`

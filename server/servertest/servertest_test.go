@@ -20,8 +20,7 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// A client begins, takes part in, commits and rolls back transactions; two
-// coordinators know nothing of each other.
+// A client can begin, take part in, commit and roll back transactions. Two coordinators share no state.
 func TestACoordinatorForATest(t *testing.T) {
 	errStop := errors.New("stop")
 	for range 2 {

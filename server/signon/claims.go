@@ -42,6 +42,9 @@ func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, token
 	if values != nil || !p.needsRoleClaim() {
 		return values, ""
 	}
+
+	// readFrom sets values from a token or from UserInfo, if that source is about the same user. It reports whether the
+	// claim was found.
 	found := func(in interface{ Claims(any) error }) bool {
 		var claims map[string]any
 		if in.Claims(&claims) == nil && claims["sub"] == subject {
@@ -59,6 +62,7 @@ func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, token
 	if err == nil && found(info) {
 		return values, ""
 	}
+
 	missing = fmt.Sprintf("the OpenID Connect provider sent no claim %q", name)
 	switch {
 	case texts(id, "_claim_names."+name) != nil:
@@ -73,8 +77,8 @@ func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, token
 // maxName is the maximum length of a user's name, in bytes.
 const maxName = 200
 
-// person returns the user's name from the claims, and the highest role that the user qualifies for. The arguments has
-// and missing are the results of roleClaim. It refuses a user who has no role.
+// nameAndRole returns the user's name from the claims, and the highest role that the user qualifies for. The arguments
+// roleValues and missing are the results of roleClaim. It refuses a user who has no role.
 func (p *Provider) person(subject string, claims map[string]any, has []string, missing string) (string, operator.Role, error) {
 	if names := texts(claims, p.cfg.NameClaim); len(names) > 0 && names[0] != "" {
 		subject = names[0]

@@ -106,8 +106,8 @@ func unavailable(err error) error {
 	}
 }
 
-// Begin starts a login. It returns the provider's URL to redirect the browser to, and the state kept, which the browser
-// must store and bring back for End.
+// Begin starts a login. It returns the provider's URL to redirect the browser to, and the state of the login, which the
+// browser must store and bring back for End.
 func (p *Provider) Begin(ctx context.Context) (address, kept string, err error) {
 	return p.begin(ctx, p.cfg.AddRoleScope && p.needsRoleClaim())
 }
@@ -138,7 +138,7 @@ func (retryError) Error() string {
 // Retry returns the redirect URL and state of a new attempt, like Begin.
 func (e retryError) Retry() (address, kept string) { return e.address, e.kept }
 
-// End completes a login, and returns the user's name and role. kept is the state from Begin, and query holds the
+// End completes a login, and returns the user's name and role. loginState is the state from Begin, and query holds the
 // parameters of the provider's callback.
 //
 // With AddRoleScope, the error may have a method Retry. The caller should then start again with its results, as with
@@ -160,6 +160,8 @@ func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name
 	if reason := query.Get("error"); reason != "" {
 		return "", "", refused(fmt.Sprintf("the OpenID Connect provider refused the login: %.200q %.200q", reason, query.Get("error_description")), "begin it again at the console")
 	}
+
+	// Exchange the authorization code for tokens.
 	ctx, client, provider, err := p.client(ctx)
 	if err != nil {
 		return "", "", err
@@ -172,6 +174,8 @@ func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name
 		}
 		return "", "", unavailable(err)
 	}
+
+	// Verify the ID token, and check that it belongs to this login.
 	raw, _ := answer.Extra("id_token").(string)
 	token, err := provider.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, raw)
 	if err != nil {
@@ -180,6 +184,7 @@ func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name
 	if subtle.ConstantTimeCompare([]byte(token.Nonce), []byte(a.Nonce)) != 1 {
 		return "", "", refused("the answer of the OpenID Connect provider is of another login", "begin it again at the console")
 	}
+
 	claims := make(map[string]any)
 	if err := token.Claims(&claims); err != nil {
 		return "", "", fmt.Errorf("read the claims of the OpenID Connect provider: %w", err)

@@ -23,7 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// provider knows one person, who agrees at once.
+// provider is a fake OpenID Connect provider with one user, who consents immediately.
 type provider struct {
 	*httptest.Server
 	key       *rsa.PrivateKey
@@ -91,7 +91,8 @@ func (p *provider) sign(claims map[string]any) string {
 	return signed + "." + base64.RawURLEncoding.EncodeToString(signature)
 }
 
-// agree is what the browser brings back from the address.
+// agree simulates the user's consent at the login URL address. It returns the query parameters that the browser brings
+// to the callback.
 func (p *provider) agree(t *testing.T, address string, claims map[string]any) url.Values {
 	at, err := url.Parse(address)
 	require.NoError(t, err)
@@ -142,7 +143,7 @@ func TestLogin(t *testing.T) {
 			if test.change != nil {
 				test.change(query)
 			}
-			who, role, err := New(cfg).End(t.Context(), kept, query) // at another node
+			who, role, err := New(cfg).End(t.Context(), kept, query) // A new Provider simulates another node.
 			if test.says != "" {
 				require.ErrorContains(t, err, test.says)
 				require.NotContains(t, err.Error(), secret)
@@ -158,7 +159,7 @@ func TestLogin(t *testing.T) {
 	require.ErrorContains(t, err, "sign-on.issuer")
 }
 
-// Who asks a provider that hangs does not keep others from a login.
+// A login whose request to the provider hangs does not block other logins.
 func TestNobodyWaitsForOthers(t *testing.T) {
 	at := newProvider(t)
 	var asked atomic.Int32

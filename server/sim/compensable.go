@@ -42,6 +42,8 @@ func (c *compensable) work(in scope, _ int, delta int64, done func(bool)) {
 	})
 }
 
+// call runs the application's call, and reports whether it has moved the money. It fails if the branch already has a
+// fence record, and sometimes at random.
 func (c *compensable) call(branchID, delta int64) bool {
 	if c.fence[branchID] != 0 || c.w.chance(0.05) {
 		return false
@@ -61,7 +63,7 @@ func (c *compensable) obey(m protocol.Message) protocol.Message {
 		return c.nonsense(o, decided)
 	}
 	switch c.fence[o.BranchID] {
-	case 0:
+	case 0: // The call has not run, and must not run later.
 		c.fence[o.BranchID] = suspended
 	case tried:
 		c.total -= c.moved[o.BranchID]

@@ -84,8 +84,9 @@ func (d *database) work(in scope, row int, delta int64, done func(bool)) {
 	d.try(in, row, delta, maxLockTries, done)
 }
 
-// try implements work for clients that do not reserve rows: Java and older SDKs. Each attempt is one local transaction,
-// which ends with the branch registration and the local commit. A lock conflict leads to another attempt.
+// runWithoutReserving implements work for clients that do not reserve rows: Java and older SDKs. Each attempt is one
+// local transaction, which ends with the branch registration and the local commit. A lock conflict leads to another
+// attempt.
 func (d *database) try(in scope, row int, delta int64, tries int, done func(bool)) {
 	if tries == 0 {
 		done(false)
@@ -102,6 +103,7 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 	if d.w.chance(0.2) {
 		d.checkLocks(in.xid, row)
 	}
+
 	d.locked[row] = true
 	before := d.rows[row]
 	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(row)}
@@ -121,7 +123,7 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 			// The local transaction fails, or its COMMIT takes effect but gets no response. Java clients report both as
 			// a failure.
 			d.locked[row] = false
-			if r.BranchID%2 == 0 {
+			if r.BranchID%2 == 0 { // The COMMIT takes effect in about half of the cases.
 				d.commitLocally(row, before, delta, r.BranchID, d.isDebit(delta))
 			}
 			d.reportFailed(m, r.BranchID)
@@ -134,8 +136,8 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 	})
 }
 
-// checkLocks sends a lock query for a row or its whole table. It ignores the result, because the purpose is to let
-// truth check the response.
+// checkLocks sends a lock query for a row or its whole table. It ignores the result, because the purpose is to let the
+// checker verify the response.
 func (d *database) checkLocks(xid string, row int) {
 	m := &protocol.GlobalLockQuery{XID: xid, ResourceID: d.name, Type: protocol.TypeAT, LockKey: lockKey(row)}
 	r := request{from: d.caller(), message: m}

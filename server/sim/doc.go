@@ -6,6 +6,6 @@
 // so on) are checked throughout.
 //
 // The simulator drives the coordinator and the store only through their public interfaces: Store, Dispatcher, Clock,
-// Spawn and Poll. Start reading at [Run], then world.go for the event loop and truth.go for the checks. DESIGN.md has
+// Spawn and Poll. Start reading at [Run], then world.go for the event loop and checker.go for the checks. DESIGN.md has
 // an overview.
 package sim

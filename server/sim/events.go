@@ -41,6 +41,7 @@ func (q *eventQueue) push(at time.Duration, run func()) {
 	}
 }
 
+// pop removes the earliest event, and returns its function. The queue must not be empty.
 func (q *eventQueue) pop() func() {
 	h := q.heap
 	run := h[0].run

@@ -10,10 +10,11 @@ import (
 // checks that all operations on a transaction fit one sequential order.
 type operation struct {
 	xid string
-	// wants is the requested decision, or undecided for a status query. registers is true for a branch registration.
+	// requested is the requested decision, or undecided for a status query. registers is true for a branch
+	// registration.
 	wants     decision
 	registers bool
-	// said is the decision that the response reports. forgotten is true if the response was that the transaction is
+	// reported is the decision that the response reports. forgotten is true if the response was that the transaction is
 	// unknown, or no longer known.
 	said      decision
 	forgotten bool

@@ -7,13 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// asClientsSee is a transaction as its clients may take it to be: decided once, for good.
+// transactionModel is the sequential specification of a transaction as its clients see it: it is decided once, and the
+// decision never changes.
 var asClientsSee = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
 		byXID := make(map[string][]porcupine.Operation)
 		for _, o := range all {
 			x := o.Input.(*operation).xid
-			if byXID[x] == nil { // its time may run out whenever it wants
+			if byXID[x] == nil { // A timeout may roll the transaction back at any time.
 				byXID[x] = append(byXID[x], porcupine.Operation{Input: &operation{wants: rollback}, Return: never})
 			}
 			byXID[x] = append(byXID[x], o)
@@ -44,11 +45,14 @@ var asClientsSee = porcupine.Model{
 	},
 }
 
-// requireOrder fails if what clients saw cannot have happened in any order.
+// requireLinearizable fails the test if no sequential order of the operations explains the responses that the clients
+// saw.
 func requireOrder(t *testing.T, seed uint64, history []*operation) {
 	var operations []porcupine.Operation
 	for _, o := range history {
-		if o.answered || o.wants != undecided { // any other fits everywhere, and doubles the orders to try
+		// An unanswered operation that requests no decision fits anywhere, and would only double the number of orders
+		// to try.
+		if o.answered || o.wants != undecided {
 			operations = append(operations, porcupine.Operation{Input: o, Call: o.called, Return: o.returned})
 		}
 	}
@@ -60,7 +64,7 @@ func requireOrder(t *testing.T, seed uint64, history []*operation) {
 	}
 }
 
-// The check sees when a client is told another end than one before.
+// The linearizability check detects a response that contradicts an earlier response about the outcome.
 func TestContradictingAnswersAreSeen(t *testing.T) {
 	told := func(said decision, called, returned int64) porcupine.Operation {
 		return porcupine.Operation{Input: &operation{xid: "x", said: said, answered: true}, Call: called, Return: returned}

@@ -20,7 +20,7 @@ const (
 	javaAutocommit    javaStyle = iota // rolls back locally between registration attempts
 	javaForUpdate                      // rolls back locally between lock queries, then continues as javaTransactional
 	javaTransactional                  // keeps the row locked between registration attempts
-	javaStyles
+	javaStyles                         // the number of styles
 )
 
 // javaStatement simulates Seata's Java client changing one row, in the final contention phase (see rush). The client
@@ -37,6 +37,7 @@ func (d *database) executeAsJava(xid string, row int, delta int64, done func(boo
 	s.poll()
 }
 
+// poll locks the row in the database, waiting if necessary, and then makes one attempt to get the global lock.
 func (s *javaStatement) poll() {
 	d := s.d
 	if d.locked[s.row] && !s.locked {
@@ -55,6 +56,7 @@ func (s *javaStatement) poll() {
 	d.w.call(call{request: r, tries: 1}, s.answered)
 }
 
+// handleResponse continues the statement after an attempt of poll. answer is nil if there was no response.
 func (s *javaStatement) answered(answer protocol.Message) {
 	d := s.d
 	retries := s.style != javaTransactional
@@ -76,6 +78,7 @@ func (s *javaStatement) answered(answer protocol.Message) {
 		}
 		retries = retries || r.Exception == protocol.ExceptionLockKeyConflict
 	}
+
 	s.refusals++
 	if !retries || s.refusals > javaRetries {
 		s.unlock()

@@ -38,7 +38,7 @@ func (t *transaction) linger() {
 	t.w.after(t.w.between(0, 2*ext.GoneAfter), func() { t.decide(t.wants) })
 }
 
-// hearing records when one node last heard from a transaction's initiator, and in which life of that node.
+// lastKeepAlive records when one node last heard from a transaction's initiator, and in which generation of that node.
 type hearing struct {
 	life int
 	last time.Duration

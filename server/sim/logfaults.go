@@ -110,8 +110,8 @@ type entry struct {
 	sum  uint32
 }
 
-// committed records a log entry that a node applies. The first node to apply an index defines the entry, which is then
-// applied to truth. All other nodes must apply the same entry.
+// recordEntry records a log entry that a node applies. The first node to apply an index defines the entry, which is
+// then applied to the checker's store. All other nodes must apply the same entry.
 func (t *truth) committed(n *node, e *quorum.Committed) {
 	this := entry{e.Term, crc32.ChecksumIEEE(e.Data)}
 	if first, known := t.entries[e.Index]; known {
@@ -144,7 +144,7 @@ func (t *truth) committed(n *node, e *quorum.Committed) {
 	}
 }
 
-// checkLogs checks at the end of a run that every node has applied the whole log and has the same state as truth.
+// checkLogs checks at the end of a run that every node has applied the whole log and has the same state as the checker.
 func (w *world) checkLogs() {
 	if !w.plan.Log {
 		return
@@ -171,7 +171,7 @@ func (w *world) checkLogs() {
 	}
 }
 
-// compare checks that a snapshot of a node's state matches truth.
+// checkNodeState checks that a snapshot of a node's state matches the checker's state.
 func (t *truth) compare(n *node) {
 	ctx := context.Background()
 	held := memory.New()

@@ -27,27 +27,28 @@ type member struct {
 	// disk and saved survive a crash.
 	disk  *simdisk.Disk
 	saved saved
-	// founds is true if the member is one of the cluster's founders and still has its original disk.
+	// isFounder is true if the member is one of the cluster's founders and still has its original disk.
 	founds bool
-	// rots, if set, corrupts the disk at the next crash. rotten is true once corruption has been injected into this
-	// disk.
+	// corruptOnCrash, if set, corrupts the disk at the next crash. corrupted is true once corruption has been injected
+	// into this disk.
 	rots   func()
 	rotten bool
 
-	// The remaining fields belong to the running process. life numbers its starts and crashes. It is separate from
-	// node.life, which does the same for the coordinator.
+	// The remaining fields belong to the running process. generation numbers its starts and crashes. It is separate
+	// from node.generation, which does the same for the coordinator.
 	life     int
 	log      *journal.Journal
 	raft     *quorum.Node // nil while the process is not running
 	machine  *replica.Machine
 	standing quorum.Standing
-	leads    *replica.Leadership
+	leads    *replica.Leadership // nil unless the member leads
+	// messages and requests wait for the next round of the event loop.
 	messages []quorum.Message
 	requests []*replica.Request
-	// arrived holds the snapshots that have been received but not yet installed.
+	// receivedSnapshots holds the snapshots that have been received but not yet installed.
 	arrived []saved
 	failed  error
-	// finish completes the snapshot that is being written. It is nil if there is none.
+	// finishSnapshot completes the snapshot that is being written. It is nil if there is none.
 	finish func()
 	// applied is the index of the last entry that was passed to the state machine.
 	applied uint64
@@ -55,11 +56,12 @@ type member struct {
 	applying int
 	// landed holds the completed proposals whose callbacks have yet to run, in order.
 	landed []*replica.Flight
-	// busy is the time until which the disk is busy. next is the time of the next scheduled round of the event loop.
+	// busyUntil is the time until which the disk is busy. nextRoundAt is the time of the next scheduled round of the
+	// event loop, or 0 if there is none.
 	busy, next time.Duration
 }
 
-// saved is a snapshot.
+// snapshot holds an encoded state, and the position in the log up to which it applies.
 type saved struct {
 	base    journal.Base
 	content []byte
@@ -111,6 +113,8 @@ func (m *member) start() {
 	m.round()
 }
 
+// open restores the saved snapshot, and opens the log and the Raft node. A founder with an empty log starts with the
+// cluster's initial configuration.
 func (m *member) open() (err error) {
 	m.applied = m.saved.base.Index
 	if m.applied > 0 {
@@ -182,6 +186,7 @@ func (m *member) roundAt(at time.Duration) {
 	w.after(at-w.now, func() {
 		switch {
 		case m.life != life || m.next != at:
+			// The process has crashed, or this round has been rescheduled.
 		case m.n.stillUntil > w.now:
 			m.next = 0
 			m.roundAt(m.n.stillUntil)
@@ -372,6 +377,8 @@ func (m *member) Stands(now quorum.Standing) {
 		return
 	}
 	m.leads = leads
+
+	// The node reacts after a delay, so an old leader's coordinator keeps running for a while.
 	w := m.n.w
 	life := m.life
 	notices := w.between(0, 10*time.Millisecond)
@@ -382,6 +389,7 @@ func (m *member) Stands(now quorum.Standing) {
 		m.n.awake(func() {
 			switch {
 			case m.life != life || m.leads != leads:
+				// The process has crashed, or the leadership has changed again.
 			case leads == nil:
 				w.logf("node %d notices that it does not lead", m.n.index)
 				m.n.close()

@@ -16,14 +16,15 @@ import (
 // This file simulates membership changes. Disks are lost or corrupted, and operators remove nodes from the cluster and
 // add them again. The store's production rules (replica.View) decide how the cluster reacts.
 
-// fate is a node's stage in being removed from the cluster.
+// removalStage is a node's stage in being removed from the cluster.
 type fate int
 
 const (
+	// staying means that the node is not being removed.
 	stays fate = iota
-	// leaves means that operators have asked for the node's removal, and will stop it when it has lost its vote.
+	// leaving means that operators have asked for the node's removal, and will stop it when it has lost its vote.
 	leaves
-	// gone means that the node has been stopped.
+	// removed means that the node has been stopped.
 	gone
 )
 

@@ -12,7 +12,7 @@ import (
 )
 
 // This file checks the store against a model. The row locks and due times that a store keeps can be derived from its
-// transactions, so the records in truth determine every result that the store must return.
+// transactions, so the checker's records determine every result that the store must return.
 
 // Due implements storage.Store.
 func (t *truth) Due(ctx context.Context, now int64, limit int) ([]string, error) {
@@ -40,6 +40,7 @@ func (t *truth) checkRows(r *record, before *storage.State) {
 	}
 }
 
+// checkRow checks that the store's list of locks, its lock check and the branches of r all agree about one row.
 func (t *truth) checkRow(r *record, row storage.RowKey) {
 	got := false
 	others := false

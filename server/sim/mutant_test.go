@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A checker that lets a defect pass proves nothing: each mutant must be caught
-// within so many seeds. The first is one that is known to catch it.
+// A checker that misses defects proves nothing. Each mutant must therefore be caught within a limited number of seeds
+// (within), starting at a seed that is known to catch it (first).
 func TestMutantsAreCaught(t *testing.T) {
 	for _, m := range []struct {
 		name   string

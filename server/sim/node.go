@@ -31,16 +31,17 @@ type node struct {
 	index   int
 	address string
 	mutant  Mutant
-	// life is a generation number that increases whenever the coordinator is stopped or restarted. Work left over from
-	// an earlier life, such as a task or a reply in flight, sees a different number and does nothing.
+	// generation increases whenever the coordinator is stopped or restarted. Work left over from an earlier generation,
+	// such as a task or a reply in flight, sees a different number and does nothing.
 	life int
 	// alive is true while the process runs, and up is true while its coordinator runs.
 	alive, up bool
 	tasks     []*task
-	// unanswered holds the requests of this life that have no response yet, by their arrival number.
+	// unanswered holds the requests of this generation that have no response yet, by their arrival number.
 	unanswered map[uint64]request
-	requests   uint64
-	// pending counts the work of this life that is scheduled without a task, or that waits for the arbiter.
+	// lastArrival is the arrival number of the latest request.
+	requests uint64
+	// pending counts the work of this generation that is scheduled without a task, or that waits for the arbiter.
 	pending int
 	// lastAnswers collects the responses while the coordinator closes. The coordinator produces them in map iteration
 	// order, so they are sorted before they are sent.
@@ -226,6 +227,7 @@ func (n *node) take(r request, answer func(protocol.Message, map[string]string))
 		}
 		switch {
 		case n.life != life:
+			// The coordinator has stopped, so its response is lost.
 		case n.lastAnswers != nil && n.lastAnswers[id] == nil:
 			n.lastAnswers[id] = send
 		default:
@@ -292,8 +294,8 @@ func (r request) wait() time.Duration {
 	return time.Duration(ext.ParseCheckRows(r.head).Wait.N) * time.Millisecond
 }
 
-// dispatcher sends a coordinator's phase-two requests to the simulated resource managers. It belongs to one life of a
-// node.
+// dispatcher sends a coordinator's phase-two requests to the simulated resource managers. It belongs to one generation
+// of a node.
 type dispatcher struct {
 	n    *node
 	life int
@@ -325,6 +327,7 @@ func (d *dispatcher) Send(resourceID, _ string, _ txn.Reach, order protocol.Mess
 		w.deliver(true, func() { finish(forged, nil) })
 		return
 	}
+
 	p := w.participant(resourceID)
 	carryOut := func() {
 		if p == nil || !p.running() {

@@ -16,7 +16,7 @@ import (
 type operators struct {
 	w    *world
 	dice *rand.Rand
-	// every is the mean time between their actions; 0 means never.
+	// interval is the mean time between their actions; 0 means never.
 	every time.Duration
 }
 

@@ -33,12 +33,12 @@ type participant interface {
 type process struct {
 	w    *world
 	name string
-	// life increases with each crash, so that callbacks from before the crash can be ignored.
+	// generation increases with each crash, so that callbacks from before the crash can be ignored.
 	life int
 	up   bool
 	// ended maps a branch ID to the decision that was carried out for it.
 	ended map[int64]decision
-	// told maps an XID to the decision that was received for any of its branches.
+	// decisions maps an XID to the decision that was received for any of its branches.
 	told map[string]decision
 }
 
@@ -169,16 +169,16 @@ func again(d decision) protocol.BranchStatus {
 // nonsense returns a random invalid response, as from a faulty resource manager that has done nothing.
 func (p *process) nonsense(o protocol.BranchOrder, d decision) protocol.Message {
 	switch p.w.rng.IntN(5) {
-	case 0:
+	case 0: // the wrong type of message
 		return &protocol.RegisterRMResult{}
-	case 1:
+	case 1: // a response to the opposite decision
 		return result(o, opposite(d), done(opposite(d)), "")
-	case 2:
+	case 2: // the wrong branch
 		o.BranchID++
 		return result(o, d, done(d), "")
-	case 3:
+	case 3: // a status of phase one
 		return result(o, d, protocol.BranchRegistered, "")
-	default:
+	default: // a status that does not exist
 		return result(o, d, protocol.BranchStatus(99), "")
 	}
 }

@@ -27,7 +27,7 @@ const (
 	clockJump
 	foreignWrite
 	badElection
-	faultKinds
+	faultKinds // the number of kinds
 )
 
 // plan holds the parameters of a world: its size, its fault rates, and the features that its clients use. Each seed

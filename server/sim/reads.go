@@ -20,7 +20,8 @@ type loadAndSave struct {
 	done  func(ok bool)
 	// requestsLeft limits the number of requests to the coordinator.
 	requestsLeft int
-	queued       bool
+	// queued is true once the application has asked for a reservation of the row.
+	queued bool
 
 	// value is the result of the query, which ran at readAt. pending lists the branches that had an undo record for the
 	// row at that time.
@@ -33,6 +34,7 @@ func (d *database) loadAndSave(xid string, row int, delta int64, done func(bool)
 	(&loadAndSave{d: d, xid: xid, row: row, delta: delta, done: done, requestsLeft: 40}).load()
 }
 
+// fingerprint stands in for the hash of a key or value. The result is never 0.
 func fingerprint(n int64) uint64 { return uint64(n)<<1 | 1 }
 
 // send sends a request, and repeats it while there is no response. It calls answered with the response and its head
@@ -49,8 +51,9 @@ func (s *loadAndSave) send(m protocol.Message, head ext.Head, answered func(prot
 	s.d.w.call(c, func(answer protocol.Message) {
 		switch {
 		case s.d.life != life:
+			// The process has crashed.
 		case answer == nil:
-			s.requestsLeft -= 12
+			s.requestsLeft -= 12 // A timeout uses up much of the budget, so the application gives up after a few timeouts.
 			s.send(m, head, answered)
 		default:
 			answered(answer, got)
@@ -58,6 +61,7 @@ func (s *loadAndSave) send(m protocol.Message, head ext.Head, answered func(prot
 	})
 }
 
+// query sends a lock query for the row, with body as its application data.
 func (s *loadAndSave) query(body any, head ext.Head, answered func(lockable bool, _ ext.Head)) {
 	data, _ := json.Marshal(body)
 	m := &protocol.GlobalLockQuery{XID: s.xid, Type: protocol.TypeAT, ResourceID: s.d.name, LockKey: lockKey(s.row), ApplicationData: string(data)}
@@ -67,10 +71,12 @@ func (s *loadAndSave) query(body any, head ext.Head, answered func(lockable bool
 	})
 }
 
+// later runs next after a random pause of at most longest, unless the process crashes first.
 func (s *loadAndSave) later(longest time.Duration, next func()) {
 	s.d.w.after(s.d.w.between(time.Millisecond, longest), s.d.alive(next))
 }
 
+// load runs the application's query, and then has its result checked.
 func (s *loadAndSave) load() {
 	d := s.d
 	s.value = d.rows[s.row]
@@ -79,6 +85,8 @@ func (s *loadAndSave) load() {
 	s.checkRead(0, false)
 }
 
+// checkRead asks the coordinator whether the query has read only committed values. Depending on the response, it asks
+// again, repeats the query, fails, or continues with save.
 func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 	w := s.d.w
 	read := ext.CheckRead{
@@ -126,6 +134,8 @@ func (s *loadAndSave) verifyCommitted() {
 	}
 }
 
+// save locks the row and registers the branch. If the transaction has recorded reads, the write is checked against them
+// before the local commit.
 func (s *loadAndSave) save() {
 	d := s.d
 	if d.locked[s.row] {
@@ -147,6 +157,7 @@ func (s *loadAndSave) save() {
 	})
 }
 
+// checkWrite asks the coordinator whether the branch may overwrite the row, and commits locally if it may.
 func (s *loadAndSave) checkWrite(m *protocol.BranchRegister, branchID int64) {
 	d := s.d
 	key := []uint64{fingerprint(int64(s.row))}
@@ -170,6 +181,7 @@ func (s *loadAndSave) checkWrite(m *protocol.BranchRegister, branchID int64) {
 	})
 }
 
+// commit commits the local transaction, and checks that it overwrites only the value that the query has read (I16).
 func (s *loadAndSave) commit(branchID int64) {
 	d := s.d
 	current := d.rows[s.row]

@@ -61,6 +61,7 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 		}
 		finish(ok)
 	}
+
 	soon := w.between(0, time.Second) >> w.rng.IntN(8)
 	switch n := w.rng.IntN(20); {
 	case n < 2: // An intermediate service forwards the call's header, but drops the receipt.
@@ -83,7 +84,7 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 				finish(false)
 			}
 		})
-	case !k.checked:
+	case !k.checked: // The remaining mistakes are injected only if the commit is checked.
 		run(s, path, accept)
 	case n == 3: // a proxy repeats a call that is still running
 		run(s, path, ignore)
@@ -115,7 +116,7 @@ func (t *truth) checkKnown(r *record, b *storage.Batch, before *storage.State) {
 	for _, branch := range slices.Concat(before.Branches, b.Add) {
 		mark, marked := ext.ParseMark(branch.RequestKey)
 		switch {
-		case !marked:
+		case !marked: // The branch belongs to no scope.
 		case slices.Contains(k.accepted, mark.Scope):
 			missing = slices.DeleteFunc(missing, func(id uint64) bool { return id == mark.Scope })
 		case branch.Status != protocol.BranchPhaseOneFailed:
@@ -145,7 +146,7 @@ func (t *truth) answeredReceipt(x string, v ext.Verdict) {
 	switch k := t.about(x).knows; {
 	case !v.Compared:
 		t.w.violate("I15", "%s: its commit was not compared", x)
-	case v.Mismatch == "":
+	case v.Mismatch == "": // The receipt matches.
 	case !k.orphaned || v.Kind != ext.HazardOrphan:
 		t.w.violate("I15", "%s: false mismatch: %+v", x, v)
 	case k.checked != t.records[x].was[rollback]:

@@ -95,6 +95,7 @@ func Run(seed uint64, o Options) Report {
 			})
 		})
 	}
+
 	w.scheduleFaults()
 	w.runUntil(w.plan.Trouble)
 	w.calm()
@@ -112,6 +113,7 @@ func Run(seed uint64, o Options) Report {
 			w.runRush(true)
 		}
 	}
+
 	w.checkEnd()
 	w.checkLogs()
 	for _, n := range w.nodes {
@@ -236,6 +238,7 @@ func (w *world) checkEnd() {
 			}
 		}
 	}
+
 	_ = w.truth.ScanLocks(context.Background(), func(k storage.RowKey, l storage.Lock) bool {
 		if !w.truth.waits(l.BranchID) {
 			w.violate("I4", "at the end %s is still locked by %s", k, l.XID)

@@ -17,6 +17,7 @@ const (
 	// first displace a waiter. It is shorter than a lease and than rushWait, so that a timeout cannot hide a missed
 	// wake-up.
 	maxStall = 8 * time.Second
+	// rushWait is how long a writer in a rush is willing to wait for its rows.
 	rushWait = time.Minute
 )
 
@@ -63,6 +64,7 @@ func (w *world) turnOf(r request) turn {
 	return t
 }
 
+// conflicts reports whether two holders want the same row, and cannot share it.
 func (t turn) conflicts(other turn) bool {
 	if t.holder == other.holder {
 		return false
@@ -191,6 +193,7 @@ func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ex
 			w.violate("queue", "rows are taken in order, yet %s", conflict.Deadlock)
 		}
 	case q.wait() == 0:
+		// The client did not ask to wait.
 	case q.message.(*protocol.GlobalLockQuery).ApplicationData == holdsLocks:
 		// A client with local locks may have had to yield to a rollback.
 	default:

@@ -9,7 +9,7 @@ import (
 // sagaApp simulates the application that drives sagas and receives their phase-two requests.
 type sagaApp struct {
 	process
-	// did records, by XID and indexed by decision, which phase-two requests the application has carried out.
+	// carriedOut records, by XID and indexed by decision, which phase-two requests the application has carried out.
 	did map[string][3]bool
 }
 

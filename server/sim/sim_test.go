@@ -22,11 +22,11 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	debug.SetGCPercent(800) // a world is small, and soon forgotten
+	debug.SetGCPercent(800) // Worlds are small and short-lived, so collect garbage less often.
 	leaks.VerifyTestMain(m)
 }
 
-// Whatever a world does to the coordinators, the invariants hold.
+// The invariants hold under all the faults that the seeds produce.
 func TestSeeds(t *testing.T) {
 	if *seed != 0 {
 		replay(t, *seed, Options{})
@@ -68,7 +68,7 @@ func TestSeeds(t *testing.T) {
 	)
 }
 
-// A checked commit has exactly the known work, and no mismatch is false.
+// A checked commit contains exactly the work that its initiator knows of, and every reported mismatch is real.
 func TestReceipts(t *testing.T) {
 	testOption(t, Options{Receipts: true}, "a mismatch ends in a commit", "a mismatch ends in a rollback",
 		"a checked commit ignores a failed branch", "a checked commit has unverified and folded calls")
@@ -90,7 +90,7 @@ func testOption(t *testing.T, o Options, situations ...string) {
 	}
 	reached := map[string]int{}
 	seeds := max(seedCount()/8, 60)
-	if o.Reads { // only the worlds with a log take part
+	if o.Reads { // The option applies only to worlds with a Raft log.
 		seeds *= 4
 	}
 	for s := *first; s < *first+seeds; s++ {
@@ -129,7 +129,7 @@ func list(violations []string) string {
 	return text
 }
 
-// The lead passes between nodes whose clocks are up to a minute apart, and stay so.
+// The invariants hold when the leadership moves between nodes whose clocks permanently differ by up to a minute.
 func TestLeadersWithClocksApart(t *testing.T) {
 	for s := uint64(1); s <= seedCount()/10; s++ {
 		r := Run(s, Options{ClocksApart: time.Minute})
@@ -137,7 +137,8 @@ func TestLeadersWithClocksApart(t *testing.T) {
 	}
 }
 
-// A leader that was suspended, and goes on when another one leads, tells nothing that is over, and decides nothing again.
+// A suspended leader may resume after another node has become the leader. It must then neither send outdated responses
+// nor make new decisions.
 func TestSuspendedLeaders(t *testing.T) {
 	suspended := 0
 	for s := uint64(1); s <= seedCount()/20; s++ {
@@ -149,14 +150,15 @@ func TestSuspendedLeaders(t *testing.T) {
 	require.NotZero(t, suspended)
 }
 
-// A seed is worth something only if it brings the same run back.
+// A seed must always produce the same run, or a failure could not be replayed.
 func TestOneSeedOneRun(t *testing.T) {
 	for s := uint64(1); s <= seedCount()/40; s++ {
 		require.Equal(t, Run(s, Options{}), Run(s, Options{}), "seed %d", s)
 	}
 }
 
-// seedCount reads the tier while a test runs: go test's cache does not see variables that are read earlier.
+// seedCount returns the number of seeds to run. It reads the test tier while a test runs, because the cache of go test
+// does not track environment variables that are read earlier.
 func seedCount() uint64 {
 	if testenv.Integrating() {
 		return cmp.Or(*seeds, 1000)

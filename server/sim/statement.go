@@ -30,18 +30,20 @@ type statement struct {
 	xid   string
 	row   int
 	delta int64
-	// rises is true if the statement credits a counter that its service has declared "up".
+	// sharedCredit is true if the statement credits a counter that its service has declared "up".
 	rises bool
-	// other is the lock key of a second row, which the statement locks but does not change. It may be empty.
+	// otherKey is the lock key of a second row, which the statement locks but does not change. It may be empty.
 	other string
 	// explicit is true if the application has begun the local transaction itself. It then reads the other row after it
 	// has changed the first.
 	explicit bool
 	// holder identifies the current local transaction. It ends with mark, the mark of the statement's scope.
 	holder, mark string
-	locked       bool
-	deadline     time.Duration
-	done         func(ok bool)
+	// locked is true while the statement holds the row's local lock.
+	locked bool
+	// deadline is the time at which the statement stops waiting for a reservation.
+	deadline time.Duration
+	done     func(ok bool)
 }
 
 func (d *database) newStatement(xid string, row int, done func(bool)) *statement {
@@ -96,6 +98,7 @@ func (d *database) visit(row int) {
 
 func lockKey(row int) string { return fmt.Sprint("account:", row) }
 
+// allRows returns the lock key of all rows that the statement locks.
 func (s *statement) allRows() string {
 	if s.other == "" {
 		return lockKey(s.row)
@@ -209,6 +212,7 @@ func (s *statement) readOther() {
 	}))
 }
 
+// orFail returns a callback that calls next after a success, and otherwise fails the statement.
 func (s *statement) orFail(next func()) func(bool) {
 	return func(ok bool) {
 		if ok {
@@ -219,6 +223,8 @@ func (s *statement) orFail(next func()) func(bool) {
 	}
 }
 
+// register registers the branch, and commits locally if that succeeds. After a lock conflict, an autocommit statement
+// queues and restarts.
 func (s *statement) register() {
 	d := s.d
 	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: s.allRows(), ApplicationData: s.hint()}

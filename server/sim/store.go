@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// store returns the connection to the shared store for one life of the node. It is used in worlds without a Raft log.
+// store returns the connection to the shared store for one generation of the node. It is used in worlds without a Raft
+// log.
 func (n *node) store(life int) storage.Store {
 	var s storage.Store = n.w.truth
 	if n.mutant != NoMutant {

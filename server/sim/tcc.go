@@ -19,8 +19,8 @@ type tccAction struct {
 	requests int
 }
 
-// fenceState is a branch's state in the fence table. The zero value means that there is no record. suspended means that
-// the rollback arrived before the try, which must then fail.
+// fenceState is a branch's state in the fence table. The zero value means that there is no record. fenceSuspended means
+// that the rollback arrived before the try, which must then fail.
 type fenceState uint8
 
 const (

@@ -24,11 +24,11 @@ type transaction struct {
 	// it requests one.
 	wants decision
 	xid   string
-	// over is true once the client has nothing left to do.
+	// finished is true once the client has nothing left to do.
 	over bool
-	// late counts the requests that the client will still repeat after a long delay.
+	// lateRequests counts the requests that the client will still repeat after a long delay.
 	late int
-	// knows is nil unless the client collects receipts.
+	// view is nil unless the client collects receipts.
 	knows *knowledge
 }
 
@@ -61,6 +61,7 @@ func beginAnother(w *world) *transaction {
 	return t
 }
 
+// randomStep returns a call that changes a random row of a random service by delta.
 func (t *transaction) step(delta int64) step {
 	p := t.w.services[t.w.rng.IntN(len(t.w.services))]
 	return step{at: p, row: t.w.rng.IntN(t.w.plan.Rows), delta: delta}
@@ -112,7 +113,7 @@ func (t *transaction) begin() {
 	})
 }
 
-// next calls the service of step i, and after the last one decides.
+// runSteps calls the services of step i and the later steps one at a time, and then requests a decision.
 func (t *transaction) next(i int) {
 	if i == len(t.steps) {
 		if t.keepsAlive() {
@@ -138,7 +139,7 @@ func (t *transaction) together() {
 	for _, s := range t.steps {
 		t.work(s, func(ok bool) {
 			switch {
-			case left == 0:
+			case left == 0: // A decision has already been requested.
 			case !ok:
 				left = 0
 				t.decide(rollback)
@@ -185,6 +186,7 @@ func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
 	}
 }
 
+// decide requests the decision d from the coordinator. With undecided, the client dies instead.
 func (t *transaction) decide(d decision) {
 	body := protocol.Global{XID: t.xid}
 	switch d {
@@ -232,7 +234,7 @@ func (t *transaction) ask(m protocol.Message, d decision) {
 type call struct {
 	request
 	tries int
-	// first, if not nil, receives the response if it belongs to the first attempt.
+	// onFirstAttempt, if not nil, receives the response if it belongs to the first attempt.
 	first func(protocol.Message, map[string]string)
 }
 
@@ -249,6 +251,7 @@ func (w *world) call(c call, answered func(protocol.Message)) {
 	})
 }
 
+// attemptCall makes one attempt of a call, and starts the next attempt if no response arrives in time.
 func (w *world) try(c call, answered func(protocol.Message)) {
 	if c.tries == 0 {
 		answered(nil)

@@ -25,7 +25,7 @@ const (
 
 func (d decision) String() string { return [...]string{"undecided", "commit", "rollback"}[d] }
 
-// truth is the simulator's checker. It wraps an in-memory store that receives every Batch that becomes durable, and so
+// checker verifies the invariants. It wraps an in-memory store that receives every Batch that becomes durable, and so
 // knows the true state of every transaction.
 //
 // Each Batch is checked against the preceding state, and against the real events at the participants. Each response and
@@ -34,13 +34,13 @@ type truth struct {
 	storage.Store
 	w       *world
 	records map[string]*record
-	// begun records the clients' view of each transaction, by XID, even if its begin is not durable.
+	// clientViews records the clients' view of each transaction, by XID, even if its begin is not durable.
 	begun map[string]*begun
-	// answers counts, for each XID, the begin responses that have returned it.
+	// beginReplies counts, for each XID, the begin responses that have returned it.
 	answers map[string]int
 	// ids maps every transaction ID and branch ID that was ever stored to its XID.
 	ids map[int64]string
-	// entries holds the fingerprints of the committed log entries by index, and last is the highest index.
+	// entries holds the fingerprints of the committed log entries by index, and lastIndex is the highest index.
 	entries map[uint64]entry
 	last    uint64
 	// clock is the store's time, which is the latest timestamp of any Batch.
@@ -51,14 +51,15 @@ type truth struct {
 type begun struct {
 	// asked records, indexed by decision, whether a client has requested that decision.
 	asked [3]bool
-	// unknown is true if a client was informed that the transaction does not exist, before its begin was durable.
+	// reportedUnknown is true if a client was informed that the transaction does not exist, before its begin was
+	// durable.
 	unknown bool
 	// givenUp is true if the client considers the transaction rolled back, because its first commit request did not
 	// find it.
 	givenUp bool
-	// knows is nil unless the client collects receipts.
+	// initiator is nil unless the client collects receipts.
 	knows *knowledge
-	// heard holds the last keep-alive at each node. lapsed is true if a keep-alive has arrived too late.
+	// keepAlives holds the last keep-alive at each node. lapsed is true if a keep-alive has arrived too late.
 	heard  map[*node]hearing
 	lapsed bool
 }
@@ -68,7 +69,7 @@ type record struct {
 	state    storage.State
 	decision decision
 	*begun
-	// was records, indexed by decision, whether that decision has ever been durable. Only a saga can change its
+	// everDurable records, indexed by decision, whether that decision has ever been durable. Only a saga can change its
 	// decision afterwards.
 	was [3]bool
 	// reported records, indexed by decision, whether a saga's client has reported that outcome itself.
@@ -128,6 +129,7 @@ func (t *truth) applied(b *storage.Batch) {
 			t.w.violate("I10", "%s: a client was told that nobody knows it, and then it began", b.XID)
 		}
 	}
+
 	before := r.state
 	after, err := before.Apply(b)
 	if err != nil {
@@ -146,6 +148,8 @@ func (t *truth) applied(b *storage.Batch) {
 	if r.parked() && !r.saga() && after.Global.Status != before.Global.Status && !byHand {
 		t.w.violate("I11", "%s: was %s, became %s without an operator", b.XID, before.Global.Status, txn.Status(&after))
 	}
+
+	// Update the record.
 	r.state = after
 	r.movedAt = t.w.now
 	t.clock = max(t.clock, b.At)
@@ -160,6 +164,8 @@ func (t *truth) applied(b *storage.Batch) {
 		branch.Status = c.Status
 		r.branches[c.ID] = branch
 	}
+
+	// Check the new state.
 	if r.knows != nil && r.decision == undecided && txn.Status(&after) != protocol.StatusBegin {
 		t.checkKnown(r, b, &before)
 	}
@@ -272,7 +278,7 @@ func hasFailed(b *storage.Branch) bool {
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && b.RequestKey == "" }
 
 // checkLocks checks I4 after a Batch. A commit must release all locks at once. A rollback must keep the locks of every
-// remaining branch; removed checks when a branch may be removed.
+// remaining branch; checkRemovedBranch checks when a branch may be removed.
 func (t *truth) checkLocks(r *record, before *storage.State) {
 	for i := range r.state.Branches {
 		b := &r.state.Branches[i]

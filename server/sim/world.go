@@ -52,7 +52,8 @@ type world struct {
 	presumed int
 	// reached counts the situations that a run is meant to produce.
 	reached map[string]int
-	names   int
+	// lastName is the number of the latest result of newName.
+	names int
 
 	// rush is nil until the final phase of heavy contention begins.
 	rush *rush
@@ -63,7 +64,7 @@ type world struct {
 	trace io.Writer
 	hash  hashWriter
 	line  []byte
-	// broken lists the violations that have been found.
+	// violations lists the violations that have been found.
 	broken []string
 }
 
@@ -86,12 +87,13 @@ func newWorld(seed uint64, o Options) *world {
 	}
 	w.plan.KeepAlives = o.KeepAlives
 	if o.Reads && w.plan.Log {
-		w.plan.ReadMemory = []int{4 << 10, 1 << 20}[seed%2] // the smaller holds about three transactions
+		w.plan.ReadMemory = []int{4 << 10, 1 << 20}[seed%2] // The smaller size holds about three transactions.
 	}
 	if o.Receipts {
 		w.plan.Receipts, w.plan.Reserves = true, true // only that path of AT has request keys
 	}
 	w.logf("seed %d: %+v", seed, w.plan)
+
 	w.truth = newTruth(w, memory.New())
 	for i := range w.plan.Nodes {
 		w.nodes = append(w.nodes, newNode(w, i, o.Mutant))
@@ -176,6 +178,7 @@ func (w *world) strikes(f fault, p float64) bool {
 	return true
 }
 
+// between returns a random duration from low to high, inclusive.
 func (w *world) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rng.Int64N(int64(high-low)+1))
 }

@@ -78,7 +78,7 @@ func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 	if in.qiao {
 		d.requests++
 		key = fmt.Sprintf("%s-%d", d.name, d.requests) + in.mark
-		m.ApplicationData = fmt.Sprint(d.life) // identifies the sessions of this life of the process
+		m.ApplicationData = fmt.Sprint(d.life) // This identifies the sessions of this generation of the process.
 	}
 	began := d.w.now
 	d.register(m, key, func(r *protocol.BranchRegisterResult) {
@@ -123,7 +123,7 @@ func (d *xaDatabase) obey(m protocol.Message) protocol.Message {
 	case decided == commit && b != nil && b.state == xaPrepared:
 		d.rows[b.row] += b.delta
 		d.finish(b, xaCommitted)
-	case decided == commit && b != nil && b.state == xaCommitted:
+	case decided == commit && b != nil && b.state == xaCommitted: // The request is a duplicate.
 	case decided == commit:
 		return result(o, decided, protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable, "XAER_NOTA")
 	case b != nil && b.state == xaCommitted:
@@ -132,8 +132,8 @@ func (d *xaDatabase) obey(m protocol.Message) protocol.Message {
 		d.finish(b, xaRolledBack)
 	default:
 		// The branch is unknown. Record it as rolled back, so that its phase one can no longer start. The sessions of
-		// an earlier life are gone, but a client that has not recorded its life in the branch cannot be sure of that,
-		// and responds with XAER_NOTA.
+		// an earlier generation are gone, but a client that has not recorded its generation in the branch cannot be
+		// sure of that, and responds with XAER_NOTA.
 		d.branches[o.BranchID] = &xaBranch{state: xaRolledBack, row: -1}
 		if o.ApplicationData == "" {
 			return result(o, decided, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, "XAER_NOTA")

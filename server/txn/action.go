@@ -17,10 +17,10 @@ type action struct {
 	// name describes the action in STATES.md.
 	name string
 	run  func(*step)
-	// to returns the status that the action gives a transaction whose status is from. It is used to draw the diagram in
-	// STATES.md, and is nil if the action has no arrow there.
+	// targetStatus returns the status that the action gives a transaction whose status is from. It is used to draw the
+	// diagram in STATES.md, and is nil if the action has no arrow there.
 	to func(from protocol.GlobalStatus) protocol.GlobalStatus
-	// effect is true if the action emits Effects, and false if it changes the Batch.
+	// isEffect is true if the action emits Effects, and false if it changes the Batch.
 	effect bool
 }
 
@@ -125,7 +125,7 @@ var (
 	}}
 )
 
-// always returns an action.to function for an action that leads to the same status from every status.
+// always returns an action.targetStatus function for an action that leads to the same status from every status.
 func always(to protocol.GlobalStatus) func(protocol.GlobalStatus) protocol.GlobalStatus {
 	return func(protocol.GlobalStatus) protocol.GlobalStatus { return to }
 }
@@ -260,7 +260,7 @@ var (
 	}}
 )
 
-// drop removes the branches for which pick returns true, without a phase-two request.
+// drop removes the branches for which shouldDrop returns true, without a phase-two request.
 func (st *step) drop(pick func(*storage.Branch) bool) {
 	for i := range st.s.Branches {
 		if b := &st.s.Branches[i]; pick(b) {

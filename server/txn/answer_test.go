@@ -10,13 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// inStatus is a transaction that has the status, live or finished.
+// inStatus returns a transaction, unfinished or finished, that has the given status.
 func inStatus(s protocol.GlobalStatus) storage.State {
 	state := storage.State{XID: testXID, Revision: 3, Global: storage.Global{ID: 1, Status: s, TimeoutMillis: 60_000}}
 	switch s {
 	case protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:
 		state.Outcome = s
-	case protocol.StatusUnKnown: // nobody knows it
+	case protocol.StatusUnKnown: // The store does not know the transaction.
 		return storage.State{XID: testXID}
 	default:
 		state.Branches = []storage.Branch{{ID: 2, Type: protocol.TypeTCC, Status: protocol.BranchRegistered}}
@@ -24,8 +24,8 @@ func inStatus(s protocol.GlobalStatus) storage.State {
 	return state
 }
 
-// javaTookCommit is how Java's TransactionalTemplate reads the answer to a
-// GlobalCommit: these five statuses make it throw, every other is a success.
+// javaTookCommit reports whether Java's TransactionalTemplate treats the reply to a GlobalCommit as a success. It
+// throws an exception for five statuses, and accepts all others.
 func javaTookCommit(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying,
@@ -35,7 +35,7 @@ func javaTookCommit(s protocol.GlobalStatus) bool {
 	return true
 }
 
-// javaTookRollback is how it reads the answer to a GlobalRollback.
+// javaTookRollback returns how Java's TransactionalTemplate interprets the reply to a GlobalRollback.
 func javaTookRollback(s protocol.GlobalStatus) string {
 	switch s {
 	case protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:
@@ -49,8 +49,8 @@ func javaTookRollback(s protocol.GlobalStatus) string {
 	return "warning"
 }
 
-// I10, over every request and every status that a transaction can have: what
-// Java's client concludes is the truth or an error, never the opposite.
+// This test checks invariant I10 for every request and every status that a transaction can have. Java's client must
+// conclude the real outcome or get an error. It must never conclude the opposite outcome.
 func TestAnswersTellJavaTheTruth(t *testing.T) {
 	for _, c := range []struct {
 		is             protocol.GlobalStatus
@@ -86,7 +86,7 @@ func TestAnswersTellJavaTheTruth(t *testing.T) {
 
 		reported := protocol.StatusCommitted
 		answer = replyTo(t, s, SagaReport{Status: reported}).Status
-		if c.is == protocol.StatusUnKnown { // Java's own server echoes it
+		if c.is == protocol.StatusUnKnown { // Seata's Java server also echoes the reported status.
 			assert.Equal(t, reported, answer)
 			continue
 		}
@@ -94,7 +94,7 @@ func TestAnswersTellJavaTheTruth(t *testing.T) {
 	}
 }
 
-// No status, known or not, is answered to a commit with a success it is not.
+// For every status, known or not, Java treats the reply to a commit as a success exactly if the transaction commits.
 func TestOnlyCommitsAreAnsweredAsCommits(t *testing.T) {
 	for n := -128; n < 128; n++ {
 		s := protocol.GlobalStatus(n)
@@ -103,7 +103,7 @@ func TestOnlyCommitsAreAnsweredAsCommits(t *testing.T) {
 	}
 }
 
-// replyTo is the answer to a request that must not change anything.
+// replyTo returns the reply to a request, and checks that the request changes nothing.
 func replyTo(t *testing.T, s storage.State, e Event) Reply {
 	t.Helper()
 	batch, effects, err := Machine{}.WithDefaults().Step(s, 1000, e)
@@ -133,7 +133,8 @@ func TestATransactionTakesOnlySoManyBranches(t *testing.T) {
 	}
 }
 
-// That a service gives no answer hides nothing that it has said before, and what it says next takes the place of both.
+// A missing response does not hide the error that the service returned earlier. The service's next response replaces
+// both problems.
 func TestNoAnswerDoesNotHideTheLastOne(t *testing.T) {
 	s := inStatus(protocol.StatusRollbackRetrying)
 	for _, c := range []struct {

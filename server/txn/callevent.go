@@ -47,7 +47,7 @@ func findUnverifiedOrphans(s *storage.State, periods ext.Periods, calls ext.Call
 // abandonedWork returns the ids of the branches with work for an abandoned call, that is, a call whose caller hung up
 // or timed out. It includes the branches of the handler itself, and of the services that the handler called.
 func abandonedWork(s *storage.State) (ids []int64) {
-	// runs holds the paths of the abandoned handler runs.
+	// abandonedPaths holds the paths of the abandoned handler runs.
 	var runs map[string]bool
 	for i := range s.Branches {
 		if e, ok := CallEventOf(&s.Branches[i]); ok && (e.Kind == ext.Abandoned || e.Kind == ext.AbandonedWork) {
@@ -88,12 +88,16 @@ func workOfFailedCalls(s *storage.State, periods ext.Periods) (ids []int64) {
 	if periods == "" {
 		return nil
 	}
+
+	// Find the first period in which a handler reported a failed call. From that period on, the branches of verified
+	// periods are suspect too.
 	handlerFailedIn := len(periods)
 	for period, b := range inPeriods(s) {
 		if e, ok := CallEventOf(b); ok && e.Kind == ext.CallFailed {
 			handlerFailedIn = min(handlerFailedIn, period)
 		}
 	}
+
 	for period, b := range inPeriods(s) {
 		kind := periods.At(period)
 		suspect := kind == ext.PeriodFailed || kind == ext.PeriodVerified && period >= handlerFailedIn

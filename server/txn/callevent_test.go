@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// withEvents is withBranches, where a word may also be an event such as "failed:1.", a trail such as "~t~0a.", or "key".
+// withEvents is like withBranches, but a word may also be a call event such as "failed:1.", a trail such as "~t~0a.",
+// or the unmarked request key "key".
 func withEvents(words string) *storage.State {
 	s := withBranches(words)
 	for i, word := range strings.Fields(words) {
@@ -86,12 +87,14 @@ func TestUnverifiedOrphansAreRefusedOnlyOnRequest(t *testing.T) {
 	}
 }
 
-// Release 0.4.0 refuses a facade's retry under Checked alone, since both runs of the handler have marks.
+// Release 0.4.0 refuses the commit after a facade's retry if only Checked is set, because both runs of the handler have
+// marks. So this mismatch must not count as unverified.
 func TestAbandonedWorkWithAMarkNeedsNoRequest(t *testing.T) {
 	require.False(t, findUnverifiedOrphans(withEvents("2~1.0a. abandoned:1.0a. 3~1.0b."), "u", "").Unverified)
 }
 
-// Only a commit that has happened is reported, and only if the handler has a branch.
+// A call event that arrives after the decision is reported only if the transaction has committed and the handler has a
+// branch.
 func TestAnEventAfterTheDecision(t *testing.T) {
 	for _, outcome := range []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusRollbacked} {
 		for _, kind := range []ext.CallEventKind{ext.Abandoned, ext.AbandonedWork} {

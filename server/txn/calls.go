@@ -19,6 +19,7 @@ const (
 	maxCallsBytes = 400
 )
 
+// storeCalls stores the ids of the offenders and the names of the initiator's calls in the transaction's labels.
 var storeCalls = action{name: "store the calls and the offending branches", run: func(st *step) {
 	var offenders string
 	if m := st.mismatch; m != nil {

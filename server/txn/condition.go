@@ -15,6 +15,8 @@ type condition struct {
 	holds func(*step) bool
 }
 
+// These conditions select among the rows in table.go. They are grouped by event: requests for a decision and ticks,
+// then registrations and reports, then the responses of phase two, and finally the responses and reports of sagas.
 var (
 	timeUp = &condition{"the time-out has passed", func(st *step) bool {
 		return st.now >= st.s.Global.Deadline()
@@ -55,8 +57,8 @@ var (
 		return g.DueAt != 0 && g.DueAt <= st.now
 	}}
 
-	// noStep selects the registrations that are refused after the decision or the timeout. A saga's steps are exempt,
-	// because its application continues the saga at that point and registers further steps (Java:
+	// notSagaStep selects the registrations that are refused after the decision or the timeout. A saga's steps are
+	// exempt, because its application continues the saga at that point and registers further steps (Java:
 	// SagaCore.globalSessionStatusCheck).
 	noStep = &condition{"the branch is no step of a saga", func(st *step) bool {
 		e := st.event.(*Register)
@@ -160,8 +162,8 @@ func reported(name string, statuses ...protocol.GlobalStatus) *condition {
 	}}
 }
 
-// noOrders reports whether phase two needs no request at all, because nothing returns true for every branch. A saga
-// always needs a request.
+// needsNoRequests reports whether phase two needs no request at all, because canSkip returns true for every branch. A
+// saga always needs a request.
 func noOrders(s *storage.State, nothing func(*storage.Branch) bool) bool {
 	if IsSaga(s) {
 		return false

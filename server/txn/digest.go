@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// digest summarizes the responses to one round of phase-two requests. It is computed once for an Answers event, and the
-// conditions and actions of the transition table read it.
+// roundSummary summarizes the responses to one round of phase-two requests. It is computed once for an Answers event,
+// and the conditions and actions of the transition table read it.
 type digest struct {
 	// done lists the ids of the branches that have completed phase two in this round.
 	done []int64
@@ -38,6 +38,7 @@ func digestAnswers(st *step, e *Answers) digest {
 			answers[i].BranchID = sagaBranchID
 		}
 	}
+
 	for _, a := range answers {
 		verdict := st.verdict(e.Rollback, a.Status)
 		if saga {
@@ -71,7 +72,7 @@ func digestAnswers(st *step, e *Answers) digest {
 	return d
 }
 
-// count sets d.rest and d.sync from the branches that are not in d.done.
+// countRemaining sets d.remaining and d.remainingSync from the branches that are not in d.done.
 func (d *digest) count(st *step) {
 	d.rest = len(st.s.Branches) - len(d.done)
 	for i := range st.s.Branches {
@@ -86,8 +87,7 @@ func (d *digest) count(st *step) {
 	}
 }
 
-// verdict classifies the response to a phase-two request: the branch is done, has failed permanently (branchHopeless),
-// or needs a retry (branchAgain).
+// verdict classifies the response to a phase-two request: the branch is done, has failed permanently, or needs a retry.
 type verdict uint8
 
 const (

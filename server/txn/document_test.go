@@ -8,11 +8,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// rewriting: what the tests compare with is to be written, not compared. The
-// flag is datadriven's.
+// rewriting reports whether the tests should rewrite their expected output instead of comparing with it. Package
+// datadriven defines the flag.
 func rewriting() bool { return flag.Lookup("rewrite").Value.String() == "true" }
 
-// The document that people read must be the table that runs.
+// STATES.md must match the transition table that the code runs.
 func TestDocumentIsPrintedFromTheTable(t *testing.T) {
 	const path = "./STATES.md"
 	if rewriting() {
@@ -23,8 +23,8 @@ func TestDocumentIsPrintedFromTheTable(t *testing.T) {
 	require.Equal(t, Document(), string(written), "server/txn/STATES.md is stale: run make docs")
 }
 
-// Every phase must say what it does on every event, and the last row for an
-// event must have no condition: no event is left without a transition.
+// Every phase must have a row for every event, and the last row for an event must have no condition. So every event
+// finds a transition.
 func TestTableIsComplete(t *testing.T) {
 	for p := absent; p <= finished; p++ {
 		for k := onBegin; k <= onOperate; k++ {

@@ -17,7 +17,7 @@ type mode struct {
 	// asynchronous is true if the caller of a commit need not wait for the branch's phase two, because that cannot fail
 	// for a business reason.
 	asynchronous bool
-	// final is true if phase one does all the work of a commit, so that no commit request is sent (Java:
+	// commitsInPhaseOne is true if phase one does all the work of a commit, so that no commit request is sent (Java:
 	// org.apache.seata.server.transaction.saga.SagaAnnotationCore).
 	final bool
 	// anyApplication is true if any process that serves the resource can run phase two, even if it belongs to another

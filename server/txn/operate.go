@@ -92,6 +92,7 @@ func (st *step) mayForget(b *storage.Branch) bool {
 	return b != nil && !verifiedByService(st.s, b) && (harmless(st.s, b) || !st.event.(Operate).Reachable)
 }
 
+// These are the conditions for an operator's actions.
 var (
 	movedOn = &condition{"the transaction is not as the operator has seen it", func(st *step) bool {
 		seen := st.event.(Operate).Seen
@@ -129,6 +130,7 @@ var (
 	}}
 )
 
+// These actions carry out or refuse an operator's request.
 var (
 	record = action{name: "store the operator's record", run: func(st *step) {
 		e := st.event.(Operate)
@@ -148,7 +150,7 @@ var (
 	stop = action{name: "become …Failed, marked as stopped; keep the locks", to: stopped, run: func(st *step) {
 		g := st.global()
 		g.Status = failureOf(g.Status)
-		g.Attempts = ^g.Attempts
+		g.Attempts = ^g.Attempts // The complement marks the transaction as stopped: see IsStopped.
 		g.DueAt = 0
 		st.emit(Stopped{Status: shownStatus(g)})
 	}}
@@ -294,7 +296,7 @@ func FenceStatement(s *storage.State, b *storage.Branch) string {
 		end, strings.ReplaceAll(s.XID, "'", "''"), b.ID, fenceTried)
 }
 
-// fenced occurs in the application data of a branch that has a record in the fence table. The other constants are
+// fenceMarker occurs in the application data of a branch that has a record in the fence table. The other constants are
 // values of that record's status. Once the status says that the branch has ended, a late phase-two request changes
 // nothing.
 const (
@@ -313,6 +315,7 @@ func IsStopped(s *storage.State) bool {
 	return phaseOf(s) == parked && (s.Global.Attempts < 0 || continued(s.Global.Status) != s.Global.Status && isStop(s.Global.Status))
 }
 
+// isStopStatus reports whether s is one of Seata's two statuses for stopped retries.
 func isStop(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusStopCommitOrCommitRetry || s == protocol.StatusStopRollbackOrRollbackRetry
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A call that was in flight at the stop must not resume the retries: the operator may be about to work by hand.
+// A call that was in flight when the operator stopped the retries must not resume them, because the operator may be
+// about to repair data by hand.
 func TestAStoppedSagaStaysStopped(t *testing.T) {
 	machine := Machine{}.WithDefaults()
 	s := storage.State{XID: testXID}
@@ -31,7 +32,7 @@ func TestAStoppedSagaStaysStopped(t *testing.T) {
 	require.NotNil(t, batch)
 }
 
-// A saga that goes forward can be undone, also after an operator has stopped it.
+// An operator can roll back a saga that is going forward, even after stopping its retries.
 func TestAStoppedSagaCanBeUndone(t *testing.T) {
 	machine := Machine{}.WithDefaults()
 	s := storage.State{XID: testXID}
@@ -48,7 +49,7 @@ func TestAStoppedSagaCanBeUndone(t *testing.T) {
 	require.NotZero(t, s.Global.DueAt)
 }
 
-// A negative count means that the retries are stopped.
+// The count of attempts must not overflow, because a negative count means that the retries are stopped.
 func TestTheCountOfAttemptsSaturates(t *testing.T) {
 	s := storage.State{XID: testXID, Revision: 1, Global: storage.Global{Name: "$Saga_order", Status: protocol.StatusRollbackRetrying, Attempts: math.MaxInt32}}
 	batch, _, err := Machine{}.WithDefaults().Step(s, 1000, SagaReport{Status: protocol.StatusRollbackRetrying})

@@ -43,7 +43,7 @@ var phases = map[phase][]protocol.GlobalStatus{
 	parked: {protocol.StatusCommitFailed, protocol.StatusRollbackFailed, protocol.StatusTimeoutRollbackFailed},
 }
 
-// phaseByStatus maps a status, as a byte, to its phase. Any other status than those in phases was written by another
+// phaseByStatus maps a status, as a byte, to its phase. A status that is not in statusesByPhase was written by another
 // program. It maps to parked, so that the coordinator leaves the transaction alone.
 var phaseByStatus = indexPhases()
 

@@ -81,6 +81,7 @@ func Reason(evidence string) string {
 	return strings.Join(texts, "\n")
 }
 
+// parseProblems decodes storage.Global.Evidence.
 func parseProblems(evidence string) (all []Problem) {
 	if evidence == "" {
 		return nil
@@ -158,6 +159,7 @@ func (st *step) evidence(found []Problem, answers []Answer) string {
 			found = append(found, p)
 		}
 	}
+
 	texts := make([]string, len(found))
 	limit := maxEvidence
 	for i, p := range found {

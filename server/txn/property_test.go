@@ -12,9 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Whatever happens in whatever order: Step finds a transition, its Batch
-// applies, a decision stands (I1), locks go only as I4 allows, and a
-// transaction ends only when it is decided and nothing is left to do.
+// These properties hold for any sequence of events. Step finds a transition, and its Batch applies to the state. A
+// decision never changes (I1). Locks are released only as I4 allows. A transaction ends only when it is decided and has
+// no work left.
 func TestEverySequenceOfEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := Machine{Parallel: rapid.Bool().Draw(t, "parallel")}.WithDefaults()
@@ -103,7 +103,7 @@ func anyBranchStatus(t *rapid.T) protocol.BranchStatus {
 	return protocol.BranchStatus(rapid.SampledFrom([]int8{0, 1, 2, 3, 5, 5, 5, 6, 7, 8, 8, 8, 9, 10, 11, 12, 13, 14, 99, -1}).Draw(t, "status"))
 }
 
-// way is the decision that a state stands for.
+// decisionOf returns the decision that a state shows: "undecided", "commit" or "rollback".
 func way(s *storage.State) string {
 	status := Status(s)
 	switch {
@@ -129,7 +129,7 @@ func checkStep(t *rapid.T, saga bool, before, after *storage.State, b *storage.B
 	}
 	if op, operated := e.(Operate); operated {
 		checkOperation(t, before, after, b, op, story)
-	} else if IsStopped(before) && !saga && e.kind() == onAnswers { // to requests that were in flight at the stop
+	} else if IsStopped(before) && !saga && e.kind() == onAnswers { // These respond to requests that were in flight at the stop.
 		require.True(t, after.Finished() || IsStopped(after) && after.Global.DueAt == 0, story)
 	} else if phaseOf(before) == parked && !saga && e.kind() != onReport {
 		require.Nil(t, b, story)
@@ -145,7 +145,7 @@ func checkStep(t *rapid.T, saga bool, before, after *storage.State, b *storage.B
 	}
 }
 
-// checkBranch checks what may become of one branch, and of its locks, in a step.
+// checkBranch checks that a step removes a branch, or releases its locks, only if that is allowed.
 func checkBranch(t *rapid.T, before, after *storage.State, old *storage.Branch, e Event, saga bool, story string) {
 	is := way(after)
 	now := after.Branch(old.ID)
@@ -162,8 +162,8 @@ func checkBranch(t *rapid.T, before, after *storage.State, old *storage.Branch, 
 	}
 }
 
-// checkOperation checks what a person may cause: nothing without a record, and no decision but to
-// roll back a transaction that has none, or a saga that goes forward.
+// checkOperation checks the effect of an operator's action. Every change must have an audit record. The only decision
+// that an operator can make is to roll back an undecided transaction, or a saga that is going forward.
 func checkOperation(t *rapid.T, before, after *storage.State, b *storage.Batch, e Operate, story string) {
 	if b == nil {
 		return
@@ -183,14 +183,15 @@ func checkOperation(t *rapid.T, before, after *storage.State, b *storage.Batch, 
 	}
 }
 
-// vouched reports whether a person has put the branch right, and no late order can undo that.
+// resolvedByOperator reports whether the event says that an operator has repaired the branch, and no late phase-two
+// request can undo the repair.
 func vouched(e Event, b *storage.Branch, way string) bool {
 	op, _ := e.(Operate)
 	return op.Ask == AskResolve && op.Branch == b.ID && b.Type != protocol.TypeXA &&
 		(b.Type == protocol.TypeAT && way == "commit" || b.Type != protocol.TypeAT && !op.Reachable)
 }
 
-// obeyed reports whether the event says that the branch did as it was ordered.
+// completedPhaseTwo reports whether the event says that the branch has carried out its phase-two request.
 func obeyed(e Event, id int64, rollback bool, s *storage.State) bool {
 	answers, ok := e.(*Answers)
 	if !ok || answers.Rollback != rollback {
@@ -204,16 +205,15 @@ func obeyed(e Event, id int64, rollback bool, s *storage.State) bool {
 			}
 		case protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable:
 			if a.BranchID == id && s.Branch(id) != nil {
-				return true // xaer_nota.txt shows when
+				return true // The transcript xaer_nota.txt tests the grace period.
 			}
 		}
 	}
 	return false
 }
 
-// checkEffects checks that orders go to branches that are there, in the
-// direction decided, and that a rollback takes the last branch only, or the last
-// of each resource.
+// checkEffects checks that phase-two requests go to existing branches, and match the decision. A round of a rollback
+// may include only the last branch, or the last branch of each resource.
 func checkEffects(t *rapid.T, parallel bool, after *storage.State, effects []Effect) {
 	for _, e := range effects {
 		s, ok := e.(Send)
@@ -222,7 +222,8 @@ func checkEffects(t *rapid.T, parallel bool, after *storage.State, effects []Eff
 		}
 		require.NotEmpty(t, s.Orders)
 		require.Equal(t, s.Rollback, way(after) == "rollback")
-		resolves := IsSaga(after) && IsStopped(after) && s.Orders[0].BranchID != sagaBranchID // its operator sees a failure
+		// The request that resolves a step of a stopped saga needs no due time, because the operator sees its failure.
+		resolves := IsSaga(after) && IsStopped(after) && s.Orders[0].BranchID != sagaBranchID
 		require.True(t, after.Global.DueAt != 0 || resolves, "nobody would look again")
 		for _, o := range s.Orders {
 			require.True(t, o.BranchID == sagaBranchID || after.Branch(o.BranchID) != nil)

@@ -103,13 +103,13 @@ func (st *step) lateWrite(e *Register, cause string) Hazard {
 	return h
 }
 
-// tally accumulates information about the branches of one scope during compare.
+// scopeTally accumulates information about the branches of one scope during compareReceipt.
 type tally struct {
 	branches uint64
 	// exempt is true if the scope's branches cannot be orphans. Either the receipt lists the scope, or the scope is
 	// below a call that the receipt declares as unverified.
 	exempt bool
-	// works is true if the scope is not exempt and one of its branches has work to commit.
+	// hasWork is true if the scope is not exempt and one of its branches has work to commit.
 	works bool
 }
 
@@ -136,6 +136,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	if m := findRevoked(s, r, calls); m != nil {
 		return m
 	}
+
 	scopes := make(map[uint64]tally, len(r.Scopes))
 	for _, w := range r.Scopes {
 		scopes[w.Scope] = tally{exempt: true}
@@ -144,6 +145,8 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	for _, path := range r.Unverified {
 		unverified[path] = true
 	}
+
+	// Count the branches of each scope, and collect the scopes that the receipt does not list.
 	var (
 		unlisted []uint64   // the scopes that are not exempt
 		working  ext.Digest // the unlisted scopes that have work
@@ -175,6 +178,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 		t.branches++
 		scopes[mark.Scope] = t
 	}
+
 	for _, w := range r.Scopes {
 		// The store may have more branches than the receipt, because a scope does not count a registration whose reply
 		// was lost.
@@ -182,6 +186,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 			return mismatchf(ext.HazardLostBranch, "the coordinator's store has only %d of the %d branches that one function or handler registered", have, w.Branches)
 		}
 	}
+
 	// An unlisted scope without work may or may not be in the sum: it is included if its call succeeded, and is
 	// harmless otherwise. The same holds for an excused scope, which may have returned a receipt although a call above
 	// it did not. So look for a subset of these scopes that explains the rest of the sum.
@@ -275,6 +280,7 @@ func hasSubset(ids []uint64, count, sum uint64) bool {
 			sum += id
 		}
 	}
+
 	steps := 0
 	var search func(from int, count, sum uint64) bool
 	search = func(from int, count, sum uint64) bool {

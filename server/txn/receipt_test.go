@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// withBranches returns transaction 1 with a branch for each word: "scope~path", perhaps with "/failed", "/read" or "/locks".
+// withBranches returns transaction 1 with one branch for each word. A word has the form "scope~path", optionally
+// followed by "/failed", "/read" or "/locks".
 func withBranches(words string) *storage.State {
 	s := &storage.State{Global: storage.Global{ID: 1}}
 	for i, word := range strings.Fields(words) {

@@ -32,8 +32,9 @@ func Restored(s storage.State, at time.Time) storage.State {
 		then = "was being rolled back"
 		remedy = "that may have been completed since. Resume it: a branch that is rolled back already stays as it is"
 	}
+
 	if phaseOf(&s) != parked {
-		g.Attempts = ^g.Attempts
+		g.Attempts = ^g.Attempts // The complement marks the transaction as stopped: see IsStopped.
 	}
 	g.Status = RestoredStatus(g.Status)
 	g.DueAt = 0

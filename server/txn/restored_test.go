@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Whatever a transaction was, a restored one does nothing by itself, says why, and goes on when an
-// operator resumes it, as it was decided; one that was not decided is rolled back.
+// A restored transaction does nothing by itself, whatever its status was, and its evidence gives the reason. When an
+// operator resumes it, it continues as it was decided. An undecided transaction is then rolled back.
 func TestRestoredTransactionsWait(t *testing.T) {
 	at := time.Date(2026, 12, 21, 10, 0, 0, 0, time.UTC)
 	machine := Machine{}.WithDefaults()

@@ -42,6 +42,7 @@ type remainder struct {
 	unverified map[string]bool
 }
 
+// add indexes the revocation r, which is stored in the branch claim.
 func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
 	if all.handlers == nil {
 		all.handlers = map[uint64]*storage.Branch{}

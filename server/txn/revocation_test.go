@@ -14,7 +14,7 @@ import (
 func TestRevocations(t *testing.T) {
 	for _, c := range []struct {
 		name, branches, receipt string
-		// revocations are separated by commas. Each is a request key, "=" and a receipt.
+		// revocations is a comma-separated list. Each element consists of a request key, "=" and a receipt.
 		revocations string
 		refused     bool
 	}{

@@ -98,12 +98,14 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	if begin, ok := e.(*Begin); ok && s.XID == "" {
 		s = &storage.State{XID: begin.XID}
 	}
+
 	d := p.spare
 	if d == nil {
 		d = new(draft)
 	}
 	p.spare, p.last = nil, d
 	*st = step{Machine: m, s: s, now: now, event: e, draft: d, batch: &d.batch, effects: p.effects}
+
 	if answers, ok := e.(*Answers); ok {
 		st.digest = digestAnswers(st, answers)
 	}
@@ -113,6 +115,7 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	if err := st.run(); err != nil {
 		return Transition{}, err
 	}
+
 	t := Transition{Next: st.after()}
 	if st.changed {
 		t.Batch = st.sealed()
@@ -149,14 +152,14 @@ type step struct {
 	now   int64
 	event Event
 
-	// digest is set for an Answers event, and mismatch for a Commit whose receipt differs from the branches.
+	// round is set for an Answers event, and mismatch for a Commit whose receipt differs from the branches.
 	digest   digest
 	mismatch *Mismatch
 	draft    *draft
 	batch    *storage.Batch // points to draft.batch
 	// changed is true if the batch must be stored.
 	changed bool
-	// next caches the state after the batch. It is set by after, and from then on the batch must not be modified.
+	// next caches the state after the batch. It is set by stateAfter, and from then on the batch must not be modified.
 	next    *storage.State
 	effects []Effect
 }
@@ -219,8 +222,8 @@ func (st *step) after() *storage.State {
 	return next
 }
 
-// statusAfter returns the status that results from the changes so far. Unlike after, it may be called before the batch
-// is complete.
+// statusAfter returns the status that results from the changes so far. Unlike stateAfter, it may be called before the
+// batch is complete.
 func (st *step) statusAfter() protocol.GlobalStatus {
 	switch {
 	case st.batch.Finish != nil:

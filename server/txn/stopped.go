@@ -55,11 +55,13 @@ var (
 			st.global().Evidence = st.digest.evidence
 		}
 	}}
+	// stayStopped rewrites the transaction's record unchanged, so that the step has a Batch that can hold the
+	// operator's record.
 	stayStopped = action{name: "stay stopped", run: func(st *step) { st.global() }}
 	turnBack    = action{name: "become RollbackFailed, marked as stopped", to: always(protocol.StatusStopRollbackOrRollbackRetry), run: func(st *step) {
 		g := st.global()
 		g.Status = protocol.StatusRollbackFailed
-		g.Attempts = min(g.Attempts, ^g.Attempts)
+		g.Attempts = min(g.Attempts, ^g.Attempts) // The negative form marks the transaction as stopped: see IsStopped.
 	}}
 	refuseStep = action{effect: true, name: "refuse: the step does not fail", run: func(st *step) {
 		st.refuseAt(OtherStepFails, "resolve the step that fails",

@@ -13,9 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// The transcripts in testdata are what the machine does, to be read by people:
-// each command is an event at a moment (milliseconds), followed by the Batch,
-// the effects and the state after them. Run with -rewrite to write them anew.
+// The transcripts in testdata show the state machine's behaviour in a form that people can read. Each command is an
+// event at a time in milliseconds. It is followed by the Batch, the effects and the resulting state. Run the test with
+// -rewrite to regenerate the transcripts.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		x := &transcript{machine: Machine{}.WithDefaults()}
@@ -37,9 +37,13 @@ type transcript struct {
 	out     strings.Builder
 }
 
-// run carries out one command. "new" forgets the transaction; "parallel" has
-// branches of different resources ordered at once; "xa-failure-rolls-back" turns that setting on;
-// "status" writes a status of the transaction or a branch that this machine does not, and "due" a due time; all others are events.
+// run carries out one command of a transcript. Most commands are events. The others are:
+//
+//   - "new" discards the transaction.
+//   - "parallel" sends the phase-two requests of different resources concurrently.
+//   - "xa-failure-rolls-back" turns that setting on.
+//   - "status" gives the transaction or a branch a status that this state machine never writes.
+//   - "due" sets the due time.
 func (x *transcript) run() string {
 	x.out.Reset()
 	if x.d.Cmd == "new" {
@@ -107,7 +111,7 @@ func (x *transcript) event() Event {
 		return Report{BranchID: int64(x.number("branch", 0)), Status: x.branchStatus(x.text("status", "")), ApplicationData: x.text("data", ""),
 			Shares: x.d.HasArg("shares")}
 	case "commit":
-		// The words of a receipt are the input.
+		// The command's input is the text of the receipt.
 		e := ext.ParseCommit(ext.Head{protocol.HeadReceipt: x.d.Input})
 		return Commit{Receipt: e.Receipt, Checked: x.d.HasArg("checked")}
 	case "rollback":
@@ -153,7 +157,7 @@ func (x *transcript) register() *Register {
 	return e
 }
 
-// answers reads lines of "branch status reason".
+// answers parses the command's input, in which each line has the form "branch status reason".
 func (x *transcript) answers() []Answer {
 	var all []Answer
 	for line := range strings.SplitSeq(x.d.Input, "\n") {

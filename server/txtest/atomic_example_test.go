@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txtest"
 )
 
-// Atomic runs an order under each fault, and finds nothing wrong. It then finds the bug of an order that ignores an error.
+// Atomic runs an order under each fault, and finds nothing wrong. It then finds the bug in a variant of the order that
+// ignores an error.
 func ExampleCoordinator_Atomic() {
 	t := &exampleT{} // in your test, use its *testing.T
 	defer t.end()

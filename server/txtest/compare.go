@@ -49,8 +49,8 @@ func (all differences) String() string {
 // modificationName matches column names such as updated_at and gmt_modified.
 var modificationName = regexp.MustCompile(`(?i)update|modif`)
 
-// isModificationTime reports whether d is only a timestamp that records when its row was last written. work holds the
-// changes of the clean run.
+// isModificationTime reports whether d is only a timestamp that records when its row was last written. cleanChanges
+// holds the changes of the clean run.
 //
 // The new value must be the current time. It still counts as real data if it replaces NULL or 0, as in deleted_at, or
 // if times are the flow's only changes in that table. A column whose name matches modificationName is exempt from these
@@ -93,6 +93,8 @@ func (c comparison) diff(want, got []row) (all differences) {
 		key := c.text(r, c.key...)
 		missing[key] = append(missing[key], r)
 	}
+
+	// identity lists the columns that identify a changed row in a message.
 	identity := c.key
 	if len(identity) == 0 {
 		identity = c.columns
@@ -110,6 +112,8 @@ func (c comparison) diff(want, got []row) (all differences) {
 		}
 		missing[key] = slices.Delete(candidates, i, i+1)
 	}
+
+	// The expected rows that were not paired are missing.
 	for _, key := range slices.Sorted(maps.Keys(missing)) {
 		for _, r := range missing[key] {
 			all = append(all, difference{table: c.name, row: describe(r, c.columns), missing: true})
@@ -166,6 +170,7 @@ func (c comparison) text(r row, columns ...string) string {
 	return b.String()
 }
 
+// describeRow formats the given columns of r for a message, as in "(id=1, n=5)".
 func describe(r row, columns []string) string {
 	var pairs []string
 	for _, column := range columns {

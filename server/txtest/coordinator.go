@@ -88,6 +88,7 @@ func (c *Coordinator) settle(ctx context.Context) error {
 	}
 }
 
+// describeProblems formats the failures of a transaction's phase two, one on each line.
 func problems(s *storage.State) string {
 	var lines []string
 	for _, p := range txn.Problems(s) {
@@ -96,8 +97,8 @@ func problems(s *storage.State) string {
 	return strings.Join(lines, "\n")
 }
 
-// watchedStore wraps the coordinator's store, and signals on changed after each write. It lets settle wait without
-// polling.
+// watchedStore wraps the coordinator's store, and signals on changed after each write. It lets waitForPhaseTwo wait
+// without polling.
 type watchedStore struct {
 	storage.Store
 	changed chan struct{}

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// TestExample is a complete test of two services. To see it fail, leave Preset out, or give the request
+// TestExample is a complete test of two services. To see it fail, remove Preset, or send the request with
 // context.Background().
 //
 //	go test -v -run TestExample ./server/txtest

@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
-// kind is a kind of event at which a fault can be injected.
+// pointKind is a kind of event at which a fault can be injected.
 type kind string
 
 const (
@@ -82,8 +82,8 @@ func (f fault) undoes() bool { return f.at.kind == commit || f.at.kind == step &
 // maxForced limits the number of consecutive attempts that a forced rollback affects, in case the flow retries forever.
 const maxForced = 10
 
-// hits reports whether the fault applies at point p. A forced rollback also applies to the transaction's retries, up to
-// maxForced.
+// appliesAt reports whether the fault applies at point p. A forced rollback also applies to the transaction's retries,
+// up to maxForcedRollbacks.
 func (f fault) hits(p point) bool {
 	later := p.occurrence - f.at.occurrence
 	if f.byPosition {
@@ -135,11 +135,11 @@ type observed struct {
 	// compensated is true if the run did work that only the application's code can undo, such as a TCC try or a saga
 	// step.
 	compensated bool
-	// preset is true if the process had a client with client.Config.Preset when a transaction began.
+	// hasPreset is true if the process had a client with client.Config.Preset when a transaction began.
 	preset bool
 	// held is the reply that is being delayed, or nil if none was.
 	held *heldReply
-	// overtaken is true if the flow started other work while the reply was held.
+	// overlapped is true if the flow started other work while the reply was held.
 	overtaken bool
 }
 
@@ -149,7 +149,7 @@ type injector struct {
 	mu    sync.Mutex
 	fault fault
 	seen  observed
-	// late is nil outside of Atomic.
+	// late watches for late writes. It is nil outside of Atomic.
 	late *lateHazards
 }
 
@@ -198,6 +198,7 @@ func (in *injector) reach(k kind, name string) (f fault, hit bool) {
 			}
 		}
 	}
+
 	hit = in.fault.hits(p)
 	in.seen.points = append(in.seen.points, p)
 	in.seen.injected = in.seen.injected || hit

@@ -20,7 +20,7 @@ const (
 // lateHazards watches for writes that arrive after the transaction of a clean run has committed. Runs with a fault are
 // ignored, because an abandoned call is expected to write late.
 type lateHazards struct {
-	// faultless holds the XIDs of the clean runs' transactions. It is guarded by injector.mu.
+	// cleanXIDs holds the XIDs of the clean runs' transactions. It is guarded by injector.mu.
 	faultless map[string]bool
 	// first receives the first late write.
 	first chan ext.Hazard
@@ -33,6 +33,7 @@ func (in *injector) collectLateHazards() (first <-chan ext.Hazard, stop func()) 
 	return l.first, func() { in.update(func(*observed) { in.late = nil }) }
 }
 
+// noteHazard passes a late write to a clean run's transaction on to watchForLateWrites. It ignores other hazards.
 func (in *injector) noteHazard(_ string, h ext.Hazard) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

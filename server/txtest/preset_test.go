@@ -17,20 +17,23 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A preset concerns the whole process, so no test of this file may run in parallel with others.
+// A preset applies to the whole process, so the tests in this file must not run in parallel with other tests.
 
 var withPreset = client.Config{Preset: 1}
 
-// patience is how long a breaker waits for a reply. It counts from the end of the work, which a busy machine may delay.
+// breakerTimeout is how long a circuit breaker waits for a reply. The time counts from the end of the work, because a
+// busy machine may delay the work.
 const patience = 300 * time.Millisecond
 
-// only leaves out the faults that other tests cover, and one of the two checks that take time.
+// skipOtherChecks skips the faults that other tests cover. It also skips one of the two slow checks, which is named by
+// the second argument.
 func only(f txtest.Flow, without string) txtest.Flow {
 	f.Skip = []string{"failed registration", "lost reply", "repeated", without}
 	return f
 }
 
-// breaker calls the stock service, and may give the call up without waiting for it. A fallback then does the work.
+// breaker calls the stock service like a circuit breaker. If the reply is slow, it gives up on the call without waiting
+// for it, and a fallback does the work.
 func (s *shop) breaker(over func(work) work, cancels bool) work {
 	worked := make(chan struct{}, 1)
 	call := over(func(ctx context.Context, order string) error {
@@ -51,7 +54,7 @@ func (s *shop) breaker(over func(work) work, cancels bool) work {
 			cancel()
 		}
 		err := take(s.db)(ctx, order)
-		select { // a fallback takes its time
+		select { // Simulate a fallback that takes some time.
 		case <-answer:
 		case <-time.After(patience):
 		}
@@ -124,7 +127,7 @@ func TestLateWrites(t *testing.T) {
 	}
 }
 
-// onLog calls a function when Atomic logs a text.
+// onLog calls a function when Atomic logs the given text.
 type onLog struct {
 	*output
 	text string
@@ -138,7 +141,7 @@ func (o onLog) Logf(format string, args ...any) {
 	}
 }
 
-// visiting returns a flow that also sets a modification time in a table of its own.
+// flowWithVisit returns a flow that also sets a modification time in a separate table.
 func (s *shop) visiting(db execer, then work) txtest.Flow {
 	require.NoError(s.t, exec(s.t.Context(), s.plain, "CREATE TABLE visitor (id INT NOT NULL PRIMARY KEY, updated_at TIMESTAMP NULL)"))
 	f := s.flow(func(ctx context.Context, order string) error {

@@ -9,7 +9,7 @@ import (
 // each reply, so the called service probably lacks the middleware.
 type unverifiedCall struct {
 	name string
-	// fails is true if the process had a client whose preset makes a missing receipt fail the test.
+	// failsTest is true if the process had a client whose preset makes a missing receipt fail the test.
 	fails bool
 }
 
@@ -37,6 +37,7 @@ func (k *check) checkReceipts() {
 		key := routeKey{routes.Of(c.name), k.inSkip(description)}
 		switch {
 		case reported[key], k.skips(description):
+			// Nothing is left to report.
 		case c.fails:
 			k.t.Errorf("txtest: %s: %s", description, advice)
 		default:

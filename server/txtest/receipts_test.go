@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A preset concerns the whole process, so no test of this file may run in parallel with others.
+// A preset applies to the whole process, so the tests in this file must not run in parallel with other tests.
 
 // withoutMiddleware puts the work behind an HTTP server that does not join transactions.
 func (s *shop) withoutMiddleware(w work) (call work, host string) {

@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// steps are those of a saga that reserves stock and then ships it. Each makes an assignment to the stock, in which
-// seen is 1 if the reservation exists, and else 0.
+// steps holds the steps of a saga that reserves stock and then ships it. Each step runs an SQL assignment on the stock
+// table. In the assignment, "seen" is 1 if the reservation exists, and 0 otherwise.
 type steps struct {
 	*shop
 	reserve, release string
@@ -63,7 +63,8 @@ func (s steps) inCode() func(context.Context) error {
 	return func(ctx context.Context) error { _, err := order.Run(ctx, e, 0, saga.StartOptions{}); return err }
 }
 
-// asMachine compensates after the exceptions of a class. After others the coordinator has the saga continued.
+// asMachine defines the saga as a state machine that compensates after an exception of the class caught. After any
+// other exception, the coordinator asks the application to continue the saga.
 func (s steps) asMachine(caught string) func(context.Context) error {
 	e := s.sagas()
 	require.NoError(s.t, e.Service("shop", s))

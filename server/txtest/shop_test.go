@@ -36,7 +36,7 @@ type engine struct {
 	name, driver string
 	dialect      datasource.Dialect
 	dsn          func(testing.TB) string
-	// serial is the type of a generated key, and restart makes it begin at 1 again.
+	// serial is the SQL type of a generated key. restart is the statement that makes the key begin at 1 again.
 	serial, restart string
 }
 
@@ -104,11 +104,11 @@ func exec(ctx context.Context, db execer, statements ...string) error {
 	return nil
 }
 
-// flow stores an order, and then has the work done.
+// flow returns a Flow that stores an order, and then calls w.
 func (s *shop) flow(w work) txtest.Flow {
 	return txtest.Flow{
 		Databases: map[string]*sql.DB{"shop": s.db},
-		Skip:      []string{"slow reply", "late writes"}, // they take time, and have tests of their own
+		Skip:      []string{"slow reply", "late writes"}, // These checks are slow, and have their own tests.
 		Reset: func(ctx context.Context) error {
 			return exec(ctx, s.db, "DELETE FROM line", "DELETE FROM orders", "DELETE FROM movement", "DELETE FROM stock", s.restart,
 				"INSERT INTO stock VALUES ('tea', 10, 0, '2020-01-01 00:00:00', NULL), ('rice', 5, 0, CURRENT_TIMESTAMP, NULL)")
@@ -183,7 +183,7 @@ func (s *shop) fenced(try, cancel string) work {
 	return s.register(fence.Guard(f, fence.Action[reservation]{Name: "reserve", Try: phase(try), Confirm: phase(confirm), Cancel: phase(cancel)}))
 }
 
-// overHTTP puts the work behind a URL that differs in each call. Its request's body can be read only once.
+// overHTTP puts the work behind a URL that differs in each call. The body of the request can be read only once.
 func (s *shop) overHTTP(w work) work {
 	server := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(reply http.ResponseWriter, r *http.Request) {
 		order, err := io.ReadAll(r.Body)
@@ -215,7 +215,7 @@ func (s *shop) overHTTP(w work) work {
 	}
 }
 
-// grpcService borrows gRPC's health service, whose request has one string.
+// grpcService runs the work as a gRPC method. It reuses gRPC's health service, whose request has one string field.
 type grpcService struct {
 	health.UnimplementedHealthServer
 	work work
@@ -240,7 +240,7 @@ func (s *shop) overGRPC(w work) work {
 	}
 }
 
-// output collects what Atomic says, without failing the test.
+// output collects the log and the failure messages of Atomic, without failing the test.
 type output struct {
 	testing.TB
 	log, failures string

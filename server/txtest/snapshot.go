@@ -31,7 +31,7 @@ type row map[string]value
 // value is a database value, converted to text for comparison.
 type value struct {
 	text string
-	// now is true if the value looked like the current time when it was read.
+	// isCurrentTime is true if the value looked like the current time when it was read.
 	now bool
 }
 
@@ -110,6 +110,7 @@ func (f *Flow) snapshot(ctx context.Context) (snapshot, error) {
 	return s, nil
 }
 
+// readDatabase adds the compared tables of one database to the snapshot into.
 func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string, db *sql.DB) error {
 	_, tables, err := query[sql.NullString](ctx, db, dialectOf(ctx, db).tables)
 	if err != nil {
@@ -120,6 +121,7 @@ func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string,
 		if ownTable.MatchString(name) || f.ignores(name) {
 			continue
 		}
+
 		ignored := func(column string) bool { return f.ignores(name + "." + column) }
 		all, rows, err := query[any](ctx, db, "SELECT * FROM "+quoted)
 		if err != nil {
@@ -152,6 +154,7 @@ func (f *Flow) ignores(name string) bool {
 	})
 }
 
+// query runs an SQL query, and returns the column names and all rows. Every value is scanned as a T.
 func query[T any](ctx context.Context, db *sql.DB, text string) (columns []string, all [][]T, err error) {
 	rows, err := db.QueryContext(ctx, text)
 	if err != nil {

@@ -35,8 +35,8 @@ func (k *check) checkTimes() error {
 	return nil
 }
 
-// inRowOfOnlyTimes reports whether work, the changes of the clean run, touches the row of d and changes only timestamps
-// in that row.
+// inRowOfOnlyTimes reports whether cleanChanges, the changes of the clean run, touch the row of d and change only
+// timestamps in that row.
 func (d difference) inRowOfOnlyTimes(work differences) bool {
 	inRow := slices.DeleteFunc(slices.Clone(work), func(w difference) bool { return w.table != d.table || w.row != d.row })
 	return len(inRow) > 0 && !slices.ContainsFunc(inRow, func(w difference) bool { return !w.got.now })

@@ -135,6 +135,8 @@ func (k *check) all() error {
 		k.t.Logf("txtest: saw no call to another service, so none is lost or repeated. It sees the unary calls that this " +
 			"process makes with the transaction's context through client/http, client/grpc, client/connect or client/dubbo")
 	}
+
+	// Failed runs are judged immediately. Successful runs must wait until the generated columns are known.
 	var succeeded []*result
 	for _, f := range k.clean.faults() {
 		if f.phaseTwoTwice && f.undoes() && (k.undone == nil || k.undone.fault.at != f.at) {
@@ -279,9 +281,6 @@ func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
 //
 // It must be called after the runs that it helps to judge. A timestamp that is equal in both clean runs was then equal
 // in all runs between them.
-//
-// If possible, the second clean run follows a rolled-back run without a reset. Sequences have then advanced as they do
-// in a retry, even if Flow.Reset restarts them.
 func (k *check) generatedColumns() (columns, error) {
 	undone := k.undone
 	var last *result

@@ -18,7 +18,7 @@ func TestCorrectFlowsPass(t *testing.T) {
 	for _, e := range engines {
 		for name, mode := range map[string]datasource.Mode{"AT": datasource.AT, "TCC": datasource.AT, "XA": datasource.XA} {
 			if e.name == "sqlite" && mode == datasource.XA || e.name == "mysql" && name != "AT" {
-				continue // SQLite cannot prepare a transaction, and MariaDB stands for MySQL
+				continue // SQLite cannot prepare a transaction, and the tests with MariaDB also cover MySQL.
 			}
 			t.Run(e.name+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -29,7 +29,7 @@ func TestCorrectFlowsPass(t *testing.T) {
 				}
 				for retries, remote := range []work{s.overGRPC(w), s.overHTTP(w)} {
 					if retries == 0 && e.driver == "mysql" {
-						continue // these are slow, and retries are the harder case
+						continue // These databases are slow, so test only the harder case, with retries.
 					}
 					s.retries = retries
 					o := s.atomic(s.flow(remote))
@@ -39,7 +39,7 @@ func TestCorrectFlowsPass(t *testing.T) {
 						assert.Regexp(t, fault+".*: ok, the flow failed", o.log)
 					}
 					assert.Contains(t, o.log, "txtest: repeated phase two: ok, the flow succeeded")
-					if mode != datasource.XA { // where the second execution meets the locks of the first
+					if mode != datasource.XA { // Under XA, the second execution is blocked by the locks of the first.
 						assert.Regexp(t, "repeated call.*: ok, the flow "+[]string{"failed", "succeeded"}[retries], o.log)
 					}
 				}
@@ -159,7 +159,7 @@ func TestIgnoreSkipAndState(t *testing.T) {
 	assert.Empty(t, s.atomic(f).failures)
 }
 
-// impatient lets a test end the time of a run.
+// impatient replaces the test's context, so that the test can make a run time out.
 type impatient struct {
 	testing.TB
 	context func() context.Context
@@ -185,7 +185,7 @@ func TestAPhaseTwoThatNeverEndsIsReported(t *testing.T) {
 	assert.Regexp(t, `(?s)forced rollback.* has not ended within Flow.Timeout.*out of order`, o.failures)
 }
 
-// A row is compared although its key is generated, and although names need quotes.
+// A row is compared even if its key is generated, and even if table and column names need quotes.
 func TestAGeneratedKeyDoesNotHideItsRow(t *testing.T) {
 	t.Parallel()
 	s := openShop(t, sqlite, datasource.AT, true)
@@ -194,7 +194,7 @@ func TestAGeneratedKeyDoesNotHideItsRow(t *testing.T) {
 	remote := s.overHTTP(take(s.db))
 	price := 0
 	f := s.flow(func(ctx context.Context, order string) error {
-		price += 5 // it survives a retry
+		price += 5 // The variable keeps its value in a retry.
 		_, err := s.db.ExecContext(ctx, "UPDATE line SET price = ? WHERE pos = 1", price)
 		return errors.Join(err, remote(ctx, order))
 	})

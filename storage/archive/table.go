@@ -29,6 +29,7 @@ func (t *Table) Put(ctx context.Context, b *Block) error {
 
 // List implements Store.
 func (t *Table) List(ctx context.Context, r Range) (blocks []Block, err error) {
+	// Select only the line of each Bloom filter that holds the term's bits: see Filter.
 	line := "NULL"
 	if r.Term != 0 {
 		line = fmt.Sprintf("SUBSTR(terms, %d %% NULLIF(LENGTH(terms),0) + 1, %d)", r.Term.offset(), lineBytes)

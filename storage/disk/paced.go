@@ -19,7 +19,7 @@ func Paced(file *os.File) io.Writer { return &pacedFile{file: file} }
 
 type pacedFile struct {
 	file      *os.File
-	unwritten int
+	unwritten int // bytes written since the last flush
 }
 
 func (p *pacedFile) Write(b []byte) (n int, err error) {

@@ -28,7 +28,7 @@ type Remover struct {
 	failed  func(error)
 	sync    func(*os.File) error
 	mu      sync.Mutex
-	count   int
+	count   int           // guarded by mu; makes the names in the trash unique
 	wake    chan struct{} // capacity 1; signals that the trash has a new file
 	closing chan struct{}
 	running sync.WaitGroup

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A disk without room has some where the file is.
+// Overwrite writes a file in place, so that it works even on a full disk.
 func TestOverwriteTakesNoRoom(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "identity.json")
 	for _, step := range []struct{ content, want string }{{`{"epoch": 10}`, `{"epoch": 10}`}, {`{"epoch": 9}`, "{\"epoch\": 9}\n"}, {`{"epoch": 100}`, `{"epoch": 100}`}} {

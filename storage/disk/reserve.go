@@ -49,6 +49,7 @@ func (r *Reserve) Low() bool {
 	return r.isLow.Load()
 }
 
+// update records whether free is below the reserve, and logs a change of that result.
 func (r *Reserve) set(free int64) {
 	low := free < r.bytes
 	if r.isLow.Swap(low) == low {

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Whoever runs the server hears of a full disk from its log, at once and once.
+// The server's log reports a nearly full disk immediately, and only once.
 func TestNearlyFullDiskIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	dir := t.TempDir()
@@ -31,7 +31,7 @@ func TestTheDiskIsLookedAtWhenTheClockWasSetBack(t *testing.T) {
 	r := NewReserve(t.TempDir(), math.MaxInt64, slog.New(slog.DiscardHandler))
 	assert.True(t, r.Low())
 	r.bytes = 1
-	synctest.Test(t, func(t *testing.T) { // in the year 2000
+	synctest.Test(t, func(t *testing.T) { // The fake clock starts in the year 2000.
 		assert.False(t, r.Low())
 	})
 }

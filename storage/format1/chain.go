@@ -33,8 +33,8 @@ type Entry struct {
 	extensions, appended []byte
 }
 
-// seal is the pair of checksums that each entry carries. before is the checksum of the previous entry. own covers
-// before and the entry's content. So the entries form a chain, in which a missing or replaced entry is detected.
+// seal is the pair of checksums that each entry carries. previous is the checksum of the previous entry. own covers
+// previous and the entry's content. So the entries form a chain, in which a missing or replaced entry is detected.
 type seal struct {
 	before, own uint32
 }
@@ -58,8 +58,8 @@ func sealOf(e *Entry) (seal, error) {
 	return s, nil
 }
 
-// mark identifies a log entry by its index and checksum. A snapshot begins with the mark of the last entry with Batches
-// that it includes.
+// entryMark identifies a log entry by its index and checksum. A snapshot begins with the mark of the last entry with
+// Batches that it includes.
 type mark struct {
 	index    uint64
 	checksum uint32
@@ -68,11 +68,12 @@ type mark struct {
 // chain verifies that the log's entries are consecutive, that their seals link up, and that the log continues the
 // newest snapshot.
 type chain struct {
-	// snapshotIndex is the index at which the newest snapshot was taken, and held is that snapshot's mark. Both are
-	// zero if there is no snapshot.
+	// snapshotIndex is the index at which the newest snapshot was taken, and snapshotMark is that snapshot's mark. Both
+	// are zero if there is no snapshot.
 	snapshotIndex uint64
 	held          mark
-	// installed is the index of the last snapshot that was received from a leader. The log restarts after that index.
+	// installedIndex is the index of the last snapshot that was received from a leader. The log restarts after that
+	// index.
 	installed uint64
 
 	// first is the index of the first entry, and end identifies the last entry checked so far.

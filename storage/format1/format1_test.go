@@ -48,7 +48,7 @@ func TestRead(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-// The snapshot and the entries after it have everything, and each entry its index and term.
+// The snapshot and the entries after it together hold the whole state, and each entry has its index and term.
 func TestOpen(t *testing.T) {
 	n, err := Open(sample(t).put(t, t.TempDir()), nil)
 	require.NoError(t, err)
@@ -102,7 +102,8 @@ func TestVotes(t *testing.T) {
 	}
 }
 
-// Each flipped bit is found, or changes nothing, or is in the last append, which counts for nothing then.
+// Open detects each flipped bit, unless the bit has no effect or is in the last append. A damaged last append is
+// ignored like a torn write.
 func TestFlippedBits(t *testing.T) {
 	whole := sample(t)
 	dir := filepath.Join(t.TempDir(), "data")
@@ -162,7 +163,8 @@ func TestInterruptedWrites(t *testing.T) {
 	}
 }
 
-// beforeRotation is the state between the append that fills a segment and the metadata that names the next.
+// beforeRotation returns the files as they are after an append has filled a segment, but before the metadata lists the
+// next segment.
 func beforeRotation(t *testing.T, whole files) files {
 	return whole.without(tail).withMeta(t, func(m *metadata) {
 		m.Log.Segments = m.Log.Segments[:1]
@@ -207,7 +209,7 @@ func TestDamageIsNamed(t *testing.T) {
 	}
 }
 
-// What comes before the damage is found, and how much is lost.
+// Read recovers the entries before the damage, and reports how many entries are lost.
 func TestReadOfDamage(t *testing.T) {
 	whole := sample(t)
 	found, err := Read(t.Context(), whole.with(tail, func(b []byte) []byte {
@@ -226,7 +228,7 @@ func TestReadOfDamage(t *testing.T) {
 	require.EqualValues(t, 300, found.State.Stats().Globals)
 }
 
-// A stream that ends in damage says so.
+// The reader of a damaged snapshot returns an error at the end of the stream.
 func TestStateIsChecked(t *testing.T) {
 	whole := sample(t)
 	dir := whole.put(t, t.TempDir())

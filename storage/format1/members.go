@@ -51,7 +51,7 @@ func parseMembers(e *Entry) ([]Member, error) {
 }
 
 // msgpackReader decodes the subset of MessagePack that the members entry uses: arrays and maps of up to 15 elements,
-// strings, and numbers below 128. Any other input sets bad, and all later reads return empty values.
+// strings, and numbers below 128. Any other input sets malformed, and all later reads return empty values.
 type msgpackReader struct {
 	data []byte
 	bad  bool
@@ -68,7 +68,8 @@ func (p *msgpackReader) next(n int) []byte {
 	return b
 }
 
-// size reads the header of an array (kind 0x90) or a map (kind 0x80), and returns the number of elements.
+// elementCount reads the header of an array (kind msgpackFixArray) or a map (kind msgpackFixMap), and returns the
+// number of elements.
 func (p *msgpackReader) size(kind byte) int {
 	head := p.next(1)[0]
 	p.bad = p.bad || head&0xf0 != kind

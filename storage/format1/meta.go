@@ -86,6 +86,7 @@ func (m *metadata) checkSegments(dir string) error {
 		}
 		newest = info.ID
 	}
+
 	names, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 	if err != nil {
 		return fmt.Errorf("list the segments of the log: %w", err)

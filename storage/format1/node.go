@@ -186,7 +186,7 @@ type readPass struct {
 	chain       chain
 	progress    func(done, total int64)
 	done, total int64
-	// torn is the size of an incomplete last append, in bytes.
+	// tornBytes is the size of an incomplete last append.
 	torn int64
 }
 

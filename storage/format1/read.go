@@ -124,6 +124,8 @@ func (f *Found) apply(e *Entry) error {
 		}
 		data = data[n:]
 	}
+
+	// The rest of the entry is a sequence of Batches, each prefixed with its length.
 	var batches []*storage.Batch
 	for len(data) > 0 {
 		size, n := binary.Uvarint(data)

@@ -18,11 +18,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// files are those of a directory.
+// files holds the contents of a directory's files, by relative path.
 type files map[string][]byte
 
-// sample is what a server of format 1 has left, with small segments: 301 transactions, 264 log entries in the newest
-// snapshot, and a log that goes on from entry 134.
+// sample returns a directory that a server of format 1 has written, with small segments. It has 301 transactions. The
+// newest snapshot covers 264 log entries, and the log begins at entry 134.
 func sample(t *testing.T) files {
 	t.Helper()
 	packed, err := os.ReadFile("testdata/snapshot.tar.zst")
@@ -54,14 +54,14 @@ func (f files) put(t *testing.T, dir string) string {
 	return dir
 }
 
-// with is f with one file changed.
+// with returns a copy of f in which one file is changed.
 func (f files) with(name string, change func([]byte) []byte) files {
 	changed := maps.Clone(f)
 	changed[name] = change(bytes.Clone(f[name]))
 	return changed
 }
 
-// without is f without some files.
+// without returns a copy of f without the named files.
 func (f files) without(names ...string) files {
 	rest := maps.Clone(f)
 	for _, name := range names {
@@ -80,7 +80,7 @@ func (f files) named(pattern string) (names []string) {
 	return names
 }
 
-// withMeta is f with metadata that has been changed and sealed anew.
+// withMeta returns a copy of f with changed metadata, and a correct checksum for that metadata.
 func (f files) withMeta(t *testing.T, change func(*metadata)) files {
 	t.Helper()
 	return f.with("log/meta", func(text []byte) []byte {

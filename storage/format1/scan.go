@@ -19,7 +19,7 @@ type scan struct {
 	// visit, if not nil, is called for each entry after it has been verified. The entry is valid only until visit
 	// returns.
 	visit func(f *segmentFile, offset int64, e *Entry) error
-	// torn is the size of an incomplete last append, in bytes.
+	// tornBytes is the size of an incomplete last append.
 	torn int64
 }
 
@@ -121,8 +121,8 @@ func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
 	return end, indexAt, nil
 }
 
-// entry verifies one entry of a complete append, and passes it to s.visit. It skips entries that raft-wal has truncated
-// from the log but that are still in the file.
+// addEntry records the offset of one entry of a complete append, and calls verifyAndVisit. It adds the entry's location
+// to an error.
 func (s *scan) entry(f *segmentFile, found foundEntry) error {
 	index := f.info.BaseIndex + uint64(len(s.offsets))
 	s.offsets = append(s.offsets, uint32(found.offset))

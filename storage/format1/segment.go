@@ -123,7 +123,7 @@ type batch struct {
 	end     int64  // offset after the commit frame
 }
 
-// foundEntry describes an entry that was found in a segment. bad is the error from decoding it or verifying its seal,
+// foundEntry describes an entry that was found in a segment. err is the error from decoding it or verifying its seal,
 // or nil.
 type foundEntry struct {
 	offset int64
@@ -234,8 +234,9 @@ func (f *segmentFile) lastWritten(offset int64) (int64, error) {
 	return last, nil
 }
 
-// laterAppend distinguishes damage from a torn write, given that the append at from is unreadable. It searches up to
-// the offset to for an entry of a later append, with an index above after. It returns that entry's offset, or 0.
+// findLaterAppend distinguishes damage from a torn write, given that the append at offset start is unreadable. It
+// searches up to offset end for an entry of a later append, with an index above lastIndex. It returns that entry's
+// offset, or 0.
 //
 // raft-wal begins an append only when the previous append is durable. So a later append proves that the unreadable
 // append was once complete. The search needs no valid frame to start from, because frames are aligned and each entry
@@ -252,6 +253,8 @@ func (f *segmentFile) laterAppend(from, to int64, after uint64) (int64, error) {
 		if entry := findEntry(at, found.payload); entry.bad != nil || entry.index <= after {
 			continue
 		}
+
+		// The entry belongs to a later append if it begins a complete batch, or if it follows a commit frame.
 		before, err := f.frame(at - frameHeaderBytes)
 		if err != nil {
 			return 0, err

@@ -32,8 +32,8 @@ const (
 	maxTorn = 1 << 20
 )
 
-// frames reads the records of a file of the given size, and calls each for every record. A record is a four-byte length
-// followed by a body.
+// readRecords reads the records of a file of the given size, and calls visit for every record. A record is a four-byte
+// length followed by a body.
 //
 // A corrupt record causes an error that gives its offset. If skipDamaged is true, the record is skipped and listed in
 // f.Damaged instead. The remains of an interrupted write are skipped in either case.
@@ -83,8 +83,8 @@ func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*r
 	return nil
 }
 
-// frame reads and decodes the next record. left is the number of bytes that remain in the file, and body is a reusable
-// buffer. The result n is the length that the record states for its body.
+// readRecord reads and decodes the next record. left is the number of bytes that remain in the file, and body is a
+// reusable buffer. The result bodyLen is the length that the record states for its body.
 func frame(r io.Reader, left int64, body *[]byte) (rec *record, n int64, err error) {
 	if left < lengthBytes {
 		return nil, 0, fmt.Errorf("%w: the file ends %d bytes on", ErrDamaged, left)
@@ -106,7 +106,7 @@ func frame(r io.Reader, left int64, body *[]byte) (rec *record, n int64, err err
 }
 
 // isTorn reports whether the rest of a file, from offset at, may be the result of an interrupted write. The rest must
-// be either the beginning of a record with the stated length n, or all zeros, as a machine crash can leave them.
+// be either the beginning of a record with the stated length bodyLen, or all zeros, as a machine crash can leave them.
 func isTorn(in io.ReaderAt, at, n, size int64) bool {
 	left := size - at
 	if left < lengthBytes || 0 < n && n <= maxRecord && left <= maxTorn {
@@ -157,6 +157,7 @@ func resume(in io.ReaderAt, at, size int64) (int64, error) {
 	return size, nil
 }
 
+// readError adds the file's name and the offset to an I/O error.
 func (f *File) unreadable(at int64, err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) {
 		err = errors.New("the file has become shorter")

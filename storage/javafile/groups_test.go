@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Java puts the groups beside the transactions, or where nothing is configured into a
-// folder of their own.
+// Java stores the transaction groups next to the transactions. If no directory is configured, it stores them in a
+// separate directory.
 func TestWhereTheGroupsAre(t *testing.T) {
 	for _, test := range []struct {
 		store, groups string

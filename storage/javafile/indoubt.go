@@ -27,6 +27,7 @@ func onlyFromTwo(s protocol.GlobalStatus) bool {
 	return s >= protocol.StatusDeleting
 }
 
+// These texts are stored as the evidence of a parked transaction.
 const (
 	eitherWay = "a Java coordinator had decided this transaction and begun to carry the decision out, but its file store does not say " +
 		"whether it was a commit, or a rollback after the time-out; check the databases of its branches, and finish the transaction there by hand"

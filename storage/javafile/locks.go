@@ -7,11 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lock reconstructs the row locks by granting them to the branches in the order of registration, as Java did.
+// restoreLocks reconstructs the row locks by granting them to the branches in the order of registration, as Java did.
 //
 // If two transactions name the same row, the earlier transaction must have released its locks, although no record says
-// so yet. Its branch is then unlocked, and the transaction is marked as decided. lock returns the number of branches
-// that were unlocked in this way.
+// so yet. Its branch is then unlocked, and the transaction is marked as decided. restoreLocks returns the number of
+// branches that were unlocked in this way.
 func (p *replay) lock() (passed int64, err error) {
 	holders := make(map[storage.RowKey]holder)
 	for _, l := range p.locking {

@@ -91,6 +91,7 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 	if err != nil {
 		return nil, report, err
 	}
+
 	p := newReplay()
 	for _, name := range []string{historyName, currentName} {
 		f, err := readFile(filepath.Join(dir, name), o.SkipDamaged, p.record)
@@ -108,10 +109,12 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 	if err != nil {
 		return nil, report, err
 	}
+
 	lastWrite := slices.MaxFunc(before, func(a, b stamp) int { return a.modified.Compare(b.modified) })
 	p.resolveOpen(lastWrite.modified.UnixMilli(), o.ParkDoubtful, &report)
 	report.Ended = int64(len(p.ended))
 	report.Ignored = p.ignored
+
 	after, err := stamps(dir)
 	if err != nil {
 		return nil, report, err

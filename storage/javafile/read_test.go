@@ -24,8 +24,8 @@ var rewrite = flag.Bool("rewrite", false, "write testdata/*.txt anew")
 
 const now = 1_800_000_000_000
 
-// What a killed Java coordinator left (testdata/README.md) is what its clients were
-// told. The text was compared with their story once, and must stay.
+// The stores in testdata were left by killed Java coordinators (see testdata/README.md). Their contents must match the
+// replies that the clients got. The golden text was compared with the clients' accounts once, and must not change.
 func TestGoldenStores(t *testing.T) {
 	dirs, err := filepath.Glob("testdata/*/root.data")
 	require.NoError(t, err)
@@ -48,7 +48,7 @@ func TestGoldenStores(t *testing.T) {
 	}
 }
 
-// describe writes what is live, a line for each transaction and branch.
+// describe formats the report and the unfinished transactions, with one line for each transaction and branch.
 func describe(t *testing.T, store *memory.Store, r Report) string {
 	t.Helper()
 	var b strings.Builder
@@ -76,7 +76,7 @@ func describe(t *testing.T, store *memory.Store, r Report) string {
 	return b.String()
 }
 
-// global and branch make the bodies of records.
+// global and branch build the bodies of records.
 func global(op operation, id int64, status protocol.GlobalStatus) []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(id))
 	b = binary.BigEndian.AppendUint32(b, 60_000)
@@ -111,7 +111,7 @@ func framed(bodies ...[]byte) []byte {
 	return b
 }
 
-// written is when the file of a test was last written to.
+// modificationTime returns the time of the last write to the file of the test case with the given name.
 func written(name string) int64 {
 	if strings.HasPrefix(name, late) {
 		return now + 3_600_000
@@ -119,8 +119,8 @@ func written(name string) int64 {
 	return now
 }
 
-// read reads a store with the contents of the history and of the current file, which
-// was last written at o.Now.
+// read creates a store with the given history file and current file, and reads it. o.Now is used as the modification
+// time of the current file.
 func read(t *testing.T, history, current []byte, o Options) (*memory.Store, Report, error) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "8091")
@@ -136,7 +136,7 @@ func read(t *testing.T, history, current []byte, o Options) (*memory.Store, Repo
 	return Read(t.Context(), filepath.Dir(dir), o)
 }
 
-// What begins a test's name is how it is read.
+// These prefixes of a test case's name select how its store is read.
 const (
 	late = "written to after the time-out: "
 	park = "parked when doubtful: "
@@ -210,7 +210,7 @@ func lastOf(bodies [][]byte) (last uint64) {
 	return last
 }
 
-// Wherever a write was cut off, what was written before is there, and the place is told.
+// Wherever a write is cut off, Read returns the earlier records, and reports the position of the torn record.
 func TestTornEnd(t *testing.T) {
 	first := framed(global(addGlobal, 1, protocol.StatusBegin))
 	second := framed(branch(addBranch, 2, 1, "t:1", protocol.BranchRegistered))
@@ -228,8 +228,8 @@ func TestTornEnd(t *testing.T) {
 	require.EqualValues(t, 4096, report.Files[0].TornBytes, "zeros that a crash of the machine leaves")
 }
 
-// A coordinator that is started again goes on where the file ends, also after a write in which it was killed. What it has written since
-// counts.
+// A restarted coordinator appends to the end of the file, even if it was killed during a write. The records that it has
+// written since the restart must be read.
 func TestAWriteThatWasCutOffBeforeAnotherStart(t *testing.T) {
 	first := framed(global(addGlobal, 1, protocol.StatusBegin))
 	second := framed(branch(addBranch, 2, 1, "t:1", protocol.BranchRegistered))
@@ -244,7 +244,8 @@ func TestAWriteThatWasCutOffBeforeAnotherStart(t *testing.T) {
 	}
 }
 
-// A length that is too large looks like a write that was cut off. But its record is whole, and may be a decision.
+// A corrupt length that is too large looks like a torn write. But the record is complete and may hold a decision, so it
+// must be reported as damage.
 func TestADamagedLength(t *testing.T) {
 	first := framed(global(addGlobal, 1, protocol.StatusBegin))
 	decision := framed(global(updateGlobal, 1, protocol.StatusCommitting))
@@ -307,7 +308,7 @@ func TestDamage(t *testing.T) {
 	require.ErrorIs(t, err, ErrDamaged, "an XID of another transaction")
 }
 
-// A few kilobytes must not become all the memory there is.
+// A compressed lock key of a few kilobytes must not expand until it exhausts the memory.
 func TestLockKeyIsCapped(t *testing.T) {
 	var zip bytes.Buffer
 	w := gzip.NewWriter(&zip)
@@ -341,7 +342,8 @@ func TestWhereThereIsNoStore(t *testing.T) {
 	require.ErrorContains(t, err, "name one")
 }
 
-// Java renames the file that it cuts, and then begins a new one. It may be killed in between.
+// When Java rotates its log, it renames the current file and then creates a new file. It may be killed between the two
+// steps.
 func TestOnlyTheFileBeforeTheCut(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "[shop]")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "8091"), 0o700))
@@ -354,7 +356,7 @@ func TestOnlyTheFileBeforeTheCut(t *testing.T) {
 	require.EqualValues(t, 1, store.Stats().Globals)
 }
 
-// Whatever is in a file, it is read or refused.
+// Any content of a file is either read or rejected with ErrDamaged.
 func FuzzFrames(f *testing.F) {
 	golden, err := filepath.Glob("testdata/*/root.data")
 	require.NoError(f, err)

@@ -15,8 +15,8 @@ type replay struct {
 	live map[string]*session
 	// ended holds the XIDs of finished transactions. Their later records are ignored.
 	ended map[string]struct{}
-	// early holds the branch records that precede their transaction's first record, by XID. That can happen because
-	// Java's threads write in no fixed order.
+	// earlyBranchRecords holds the branch records that precede their transaction's first record, by XID. That can
+	// happen because Java's threads write in no fixed order.
 	early  map[string][]*record
 	lastID int64
 	// tellsAll is true if the store is known to record every decision. That is the case once a record shows a status
@@ -24,7 +24,7 @@ type replay struct {
 	tellsAll bool
 	// ignored counts the records for unknown transactions and branches.
 	ignored int64
-	// locking lists the branches that may hold row locks, in the order of their registration.
+	// lockingBranches lists the branches that may hold row locks, in the order of their registration.
 	locking []lockingBranch
 }
 
@@ -38,7 +38,7 @@ type session struct {
 	records uint64
 	// decided is true if other records imply a decision that has no record of its own (see indoubt.go).
 	decided bool
-	// reduced is true if a branch was removed while the transaction's recorded status was Begin.
+	// lostBranchWhileOpen is true if a branch was removed while the transaction's recorded status was Begin.
 	reduced bool
 	// evidence says why the transaction is parked, if its status does not.
 	evidence string
@@ -107,12 +107,14 @@ func (p *replay) begin(s *session, r *record) {
 	}
 }
 
+// endTransaction discards the transaction with XID x, and makes the replay ignore its later records.
 func (p *replay) end(x string) {
 	delete(p.live, x)
 	delete(p.early, x)
 	p.ended[x] = struct{}{}
 }
 
+// putBranch applies a record that adds or updates a branch. s is nil if the transaction is not known yet.
 func (p *replay) putBranch(s *session, r *record) {
 	if s == nil {
 		p.early[r.xid] = append(p.early[r.xid], r)
@@ -202,6 +204,8 @@ func (s *session) state(now int64) (*storage.State, error) {
 	return state, nil
 }
 
+// importedEvidence returns the evidence for a transaction that Java has left in status s, and that now waits for an
+// operator.
 func gaveUp(s protocol.GlobalStatus) string {
 	return "a Java coordinator left this transaction as " + s.String() + ", and it was imported from that coordinator's file store"
 }

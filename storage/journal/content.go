@@ -19,6 +19,7 @@ const blockBytes = 256 << 10
 // load reads a file into c, and replaces the previous content.
 func (c *content) load(file File) error {
 	c.size = file.Size()
+	// Search backwards for the last block that has a nonzero byte.
 	end := c.size
 	for end > blockBytes {
 		start := (end - 1) / blockBytes * blockBytes
@@ -30,6 +31,7 @@ func (c *content) load(file File) error {
 		}
 		end = start
 	}
+
 	err := c.read(file, 0, end)
 	c.used = int64(len(withoutZeros(c.data)))
 	return err
@@ -41,8 +43,8 @@ func (c *content) read(file File, start, end int64) error {
 	return err
 }
 
-// record parses the record at offset, which must be aligned and less than c.used. The record itself may end in zeros
-// that load has dropped, so record restores them first.
+// parseAt parses the record at offset, which must be aligned and less than c.used. The record itself may end in zeros
+// that load has dropped, so parseAt restores them first.
 func (c *content) record(offset int64) (record, error) {
 	end := min(offset+statedSize(c.data[offset:])+alignment, c.size)
 	c.data = append(c.data, make([]byte, max(0, end-int64(len(c.data))))...)
@@ -56,6 +58,7 @@ func (c *content) cutShort(offset int64) bool {
 	if offset >= c.used {
 		return false
 	}
+	// Skip the intact records of the append, to find the record that is incomplete.
 	for offset < c.used {
 		r, err := c.record(offset)
 		if err != nil {

@@ -11,7 +11,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// oneEntry returns the directory of a log with an entry, and where that ends in the log's only file.
+// oneEntry creates a log with one entry. It returns the log's directory, and the offset at which the entry ends in the
+// only segment.
 func oneEntry(t *testing.T, segmentBytes int64, data []byte) (dir string, end int64) {
 	dir = t.TempDir()
 	j, err := Open(Directory(dir), Options{SegmentBytes: segmentBytes})
@@ -23,7 +24,8 @@ func oneEntry(t *testing.T, segmentBytes int64, data []byte) (dir string, end in
 	return dir, end
 }
 
-// The zeros at the end of an entry look like those of the unused file, wherever the last byte before them is.
+// Trailing zeros in an entry look like the unused part of the file. The entry must still be read completely, wherever
+// its last nonzero byte is relative to a block boundary.
 func TestAnEntryThatEndsInZerosIsWhole(t *testing.T) {
 	_, before := oneEntry(t, blockBytes, nil)
 	for text := blockBytes - int(before) - 2*alignment; text <= blockBytes-int(before)+2*alignment; text += 3 {
@@ -53,7 +55,7 @@ func TestTheZerosOfASegmentAreNotKept(t *testing.T) {
 	require.Len(t, c.data, blockBytes)
 }
 
-// A byte far behind the last record is found, however many zeros are between them.
+// A nonzero byte after the last record is found, however many zeros lie between the record and the byte.
 func TestAByteAmongTheZerosIsFound(t *testing.T) {
 	const size = 3*blockBytes + 5
 	for _, at := range []int64{blockBytes - 1, blockBytes, 2*blockBytes - 1, 3 * blockBytes, size - 1} {
@@ -70,12 +72,14 @@ func TestAByteAmongTheZerosIsFound(t *testing.T) {
 	}
 }
 
-// A copy that was interrupted leaves a file of any length. What is missing there was acknowledged, unlike a write that a crash interrupts.
+// An interrupted copy can leave a file of any length. The missing appends were acknowledged, so this is damage, unlike
+// an append that a crash has interrupted.
 func TestAFileThatEndsWithinAnAppendIsDamaged(t *testing.T) {
 	dir := t.TempDir()
 	j, err := Open(Directory(dir), Options{SegmentBytes: 1 << 10})
 	require.NoError(t, err)
-	// lastAt has the last entry of the log for each size of the second segment that leaves only whole appends.
+	// lastAt maps each size of the second segment that leaves only complete appends to the index of the log's last
+	// entry.
 	lastAt := map[int64]uint64{}
 	for len(j.segments) == 1 || j.offset < 400 {
 		before := j.Last()
@@ -108,7 +112,7 @@ func TestAFileThatEndsWithinAnAppendIsDamaged(t *testing.T) {
 	}
 }
 
-// A wrong length before the last append is no sign of an incomplete copy.
+// A corrupt length field before the last append must not be reported as an incomplete copy of the file.
 func TestAWrongLengthInTheMiddleIsAnUnreadableRecord(t *testing.T) {
 	dir, _ := oneEntry(t, 1<<10, []byte("entry"))
 	j, err := Open(Directory(dir), Options{})

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal/simdisk"
 )
 
-// written is a log of several segments, and how it was before its last append.
+// written creates a log of several segments. It returns the disk, and models of the log after and before its last
+// append.
 func written(t *testing.T, random *rand.Rand) (disk *simdisk.Disk, now, before *model) {
 	disk = simdisk.New()
 	now = &model{}
@@ -32,8 +33,8 @@ func written(t *testing.T, random *rand.Rand) (disk *simdisk.Disk, now, before *
 	return disk, now, before
 }
 
-// One wrong bit is found, wherever it is. In the last append it looks like a write that a power failure has
-// interrupted, so that one is cut; nothing else is.
+// A single flipped bit is detected wherever it is. In the last append it looks like a write that a power failure has
+// interrupted, so that append is removed. No other data may be removed.
 func TestEachWrongBitIsFound(t *testing.T) {
 	random := rand.New(rand.NewPCG(7, 7))
 	disk, now, before := written(t, random)
@@ -56,7 +57,7 @@ func TestEachWrongBitIsFound(t *testing.T) {
 			continue
 		}
 		if now.has(j) == nil {
-			continue // behind the end of the last segment, where nothing was written
+			continue // the bit is in the unused part of a segment
 		}
 		require.Equal(t, names[len(names)-1], name, where)
 		require.GreaterOrEqual(t, j.Last(), before.last(), where)
@@ -76,7 +77,7 @@ func TestMissingAndForeignFiles(t *testing.T) {
 	names, err := disk.Names()
 	require.NoError(t, err)
 
-	// The newest segments are a log of their own; that it begins late is for the snapshot to tell.
+	// The segments after a gap form a valid log. Only a comparison with the snapshot can show that it begins too late.
 	gap := disk.Clone()
 	gap.Drop(names[1])
 	j := open(t, gap)
@@ -89,7 +90,7 @@ func TestMissingAndForeignFiles(t *testing.T) {
 	require.ErrorContains(t, err, `"notes.txt" is no file of a log`)
 }
 
-// After an error nothing is written any more, whatever the disk says then.
+// After an error, the journal writes nothing more, even if the disk works again.
 func TestTheFirstErrorIsFinal(t *testing.T) {
 	disk := simdisk.New()
 	j := open(t, disk)

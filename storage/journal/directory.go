@@ -56,6 +56,7 @@ func (d Directory) open(name string, how int) (File, error) {
 // Remove implements Disk.
 func (d Directory) Remove(name string) error { return os.Remove(filepath.Join(string(d), name)) }
 
+// osFile implements File with a file of the operating system.
 type osFile struct {
 	*os.File
 	size int64

@@ -13,7 +13,7 @@ type location struct {
 // index maps each entry of the log to its location on the disk.
 type index struct {
 	base   Base
-	places []location // places[0] is the entry that follows base
+	places []location // locations[0] belongs to the entry that follows base
 }
 
 func (x *index) last() uint64 { return x.base.Index + uint64(len(x.places)) }

@@ -89,6 +89,7 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 	if j.failed != nil {
 		return j.failed
 	}
+
 	most := int64(maxHead)
 	if reset != nil {
 		most += int64(reset.Members.Size())
@@ -102,6 +103,7 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 			return j.fail("begin a segment of the log", err)
 		}
 	}
+
 	target := j.segments[len(j.segments)-1]
 	places := j.encode(state, reset, entries)
 	end := j.offset + int64(len(j.seals.data))
@@ -116,6 +118,8 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 	if err := target.file.Sync(); err != nil {
 		return j.fail("make the log durable", err)
 	}
+
+	// The append is durable. Update the state in memory.
 	j.offset = end
 	j.state = state
 	if cap(j.seals.data) > keptBytes {
@@ -148,7 +152,7 @@ const (
 
 var zeros [zerosAhead]byte
 
-// encode adds the records of one append to j.seals, and returns the locations that the entries will have on the disk.
+// encode adds the records of one append to j.sealer, and returns the locations that the entries will have on the disk.
 func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.Entry) []location {
 	s := &j.seals
 	at := s.begin(kindState)
@@ -162,6 +166,7 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 	if len(entries) == 0 {
 		return nil
 	}
+
 	places := make([]location, len(entries))
 	previous, _ := j.log.term(entries[0].Index - 1) // Append has checked that this entry exists
 	for i := range entries {
@@ -179,7 +184,7 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 	return places
 }
 
-// nextSegment creates a new segment file, and adds its header record to j.seals, as the start of the next append. The
+// nextSegment creates a new segment file, and adds its header record to j.sealer, as the start of the next append. The
 // header repeats the current state and the position of the last entry, because the earlier segments may be deleted.
 func (j *Journal) nextSegment(size int64) error {
 	number := uint64(1)
@@ -192,6 +197,7 @@ func (j *Journal) nextSegment(size int64) error {
 	}
 	j.segments = append(j.segments, &segment{number: number, file: file})
 	j.offset = 0
+
 	s := &j.seals
 	at := s.begin(kindSegment)
 	s.data = append(s.data, version)

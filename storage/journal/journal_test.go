@@ -21,7 +21,7 @@ func open(t require.TestingT, disk *simdisk.Disk) *journal.Journal {
 	return j
 }
 
-// model is what a journal must say.
+// model is the content that a journal is expected to have.
 type model struct {
 	state   raftpb.HardState
 	base    uint64
@@ -46,7 +46,7 @@ func (m *model) clone() *model {
 	return &c
 }
 
-// has reports whether a journal has what the model has. It may know older entries, too.
+// check returns an error if the journal differs from the model. The journal may also have older entries.
 func (m *model) has(j *journal.Journal) error {
 	if j.State() != m.state || j.Last() != m.last() || j.First() > m.base+1 {
 		return fmt.Errorf("state %v, entries %d to %d; want state %v, entries %d to %d", j.State(), j.First(), j.Last(), m.state, m.base+1, m.last())
@@ -81,7 +81,8 @@ func randomEntries(random *rand.Rand, first, term uint64) []raftpb.Entry {
 	return entries
 }
 
-// After a crash at any moment a journal has what was appended, and the append that was under way or nothing of it.
+// After a crash at any moment, a journal has all completed appends. It has either all or none of the append that was in
+// progress.
 func TestCrashes(t *testing.T) {
 	for seed := range uint64(80) {
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -143,10 +144,10 @@ func TestCrashes(t *testing.T) {
 	}
 }
 
-// A process may end before its last append is synced, or because that has failed. The next one can read it, and acts on it,
-// so a loss of power must not take it away any more.
+// A process may exit before its last append is synced, or because that sync has failed. The next process can read the
+// append and acts on it, so the append must then survive a power failure.
 func TestWhatAStartHasReadIsDurable(t *testing.T) {
-	for _, segment := range []int{1, 2} { // the last append is not the first one of its file, or is
+	for _, segment := range []int{1, 2} { // only in segment 2 is the last append also the first append of its file
 		disk := simdisk.New()
 		j := open(t, disk)
 		now := &model{}
@@ -171,7 +172,7 @@ func TestWhatAStartHasReadIsDurable(t *testing.T) {
 	}
 }
 
-// whatIsLeft finds out whether an append that failed is there, and returns the model of that.
+// modelAfterFailedAppend checks whether a failed append has reached the journal, and returns the model that matches.
 func whatIsLeft(t *testing.T, before *model, state raftpb.HardState, entries []raftpb.Entry, j *journal.Journal) *model {
 	var tried []error
 	try := func(m *model) bool {

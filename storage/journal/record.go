@@ -12,7 +12,7 @@ import (
 //	0  length of the payload
 //	4  kind
 //	5  flags
-//	6  mark, a magic number that occurs neither in text nor in zeros
+//	6  recordMagic, a number that occurs neither in text nor in zeros
 //	8  checksum of the previous record, which may be in the previous segment
 //	12 checksum of bytes 0 to 11 and of the payload
 //
@@ -45,16 +45,18 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
+// record is a decoded record whose checksum has been verified.
 type record struct {
 	kind     kind
-	first    bool
-	last     bool
+	first    bool   // flagFirst is set
+	last     bool   // flagLast is set
 	previous uint32 // checksum of the record before it
 	own      uint32
 	payload  []byte
 	size     int // size in the file, including header and padding
 }
 
+// padded rounds n up to a multiple of alignment.
 func padded(n int) int { return (n + alignment - 1) &^ (alignment - 1) }
 
 // errNoRecord means that the data is not a complete, valid record.

@@ -31,7 +31,7 @@ func damaged(s *segment, offset int64, what string) error {
 	return fmt.Errorf("%w: %s, at offset %d of %s", ErrDamaged, what, offset, segmentName(s.number))
 }
 
-// all scans all segments, and returns the ending of the last one.
+// all scans all segments, and returns the tail of the last segment.
 func (s *scan) all() (end ending, err error) {
 	j := s.journal
 	numbers, err := listSegments(j.disk)
@@ -63,6 +63,8 @@ func (s *scan) all() (end ending, err error) {
 			}
 			break
 		}
+
+		// Only the last segment may end in garbage. At this point, end still describes the previous segment.
 		if i > 0 && end.garbage > 0 {
 			return end, damaged(j.segments[i-1], end.offset, "an unreadable record")
 		}
@@ -128,8 +130,8 @@ func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 	return end, nil
 }
 
-// take applies one record to the journal. It returns a description of the damage, or "" if the record is valid. begins
-// is true for the first record of the oldest segment.
+// applyRecord applies one record to the journal. It returns a description of the damage, or "" if the record is valid.
+// startsLog is true for the first record of the oldest segment.
 func (s *scan) take(r *record, p location, begins bool) (wrong string) {
 	j := s.journal
 	f := fields{data: r.payload}

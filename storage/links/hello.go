@@ -90,7 +90,8 @@ const (
 	Copied Duty = "copied"
 )
 
-// agree returns an error if the node named self, with duty d, must refuse the node named other, with duty others.
+// checkCompatible returns an error if the node named self, with duty d, must refuse the node named other, with duty
+// otherDuty.
 func (d Duty) agree(self, other string, others Duty) error {
 	switch {
 	case d == Serve && others != Serve:
@@ -105,6 +106,7 @@ func (d Duty) agree(self, other string, others Duty) error {
 }
 
 const (
+	// maxLogNameBytes limits the length of Hello.Log.
 	longestLog = 64
 	// patience is the timeout for dialing, for the handshake, and for each write.
 	patience = 5 * time.Second

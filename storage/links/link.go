@@ -22,7 +22,7 @@ type link struct {
 	of *Links
 	// end stops the link's goroutine.
 	end context.CancelFunc
-	// waiting queues the messages for the node, and bytes is their total size. Messages that do not fit are dropped,
+	// queue holds the messages for the node, and queuedBytes is their total size. Messages that do not fit are dropped,
 	// and Raft resends them.
 	waiting chan quorum.Message
 	bytes   atomic.Int64
@@ -34,7 +34,7 @@ type link struct {
 	// node. Its capacity is 1.
 	again chan struct{}
 
-	// Guarded by of.mu.
+	// Guarded by owner.mu.
 	peer   Peer
 	places []string // addresses at which the node may be
 }
@@ -49,11 +49,12 @@ const (
 	togetherBytes = 1 << 20
 	// maxBeats limits the queued heartbeats. A few are enough: if a heartbeat is dropped, the next one follows soon.
 	maxBeats = 4
+	// minRedialDelay and maxRedialDelay bound the backoff between two dials.
 	pause    = 50 * time.Millisecond
 	maxPause = time.Second
 )
 
-// put queues a message, and reports whether there was room for it. The caller must hold of.mu.
+// enqueue queues a message, and reports whether there was room for it. The caller must hold owner.mu.
 func (k *link) put(m quorum.Message) bool {
 	if m.Type == raftpb.MsgHeartbeat {
 		select {
@@ -116,8 +117,8 @@ func (k *link) run(ctx context.Context) {
 	}
 }
 
-// selectAddress sets the address to dial to candidate number place, wrapping around. The candidates are k.places and
-// the address that the node has announced, if it is connected to this node.
+// selectAddress sets the address to dial to the candidate at addressIndex, wrapping around. The candidates are
+// k.addresses and the address that the node has announced, if it is connected to this node.
 func (k *link) selectAddress(place int) {
 	k.of.mu.Lock()
 	defer k.of.mu.Unlock()
@@ -130,8 +131,8 @@ func (k *link) selectAddress(place int) {
 
 var errEnded = errors.New("the connection has ended")
 
-// recordStatus records the result of a handshake or the end of a connection, and discards the messages in k.waiting.
-// away is nil if the node is connected.
+// recordStatus records the result of a handshake or the end of a connection, and discards the messages in k.queue. away
+// is nil if the node is connected.
 func (k *link) recordStatus(theirs *Hello, away error) {
 	l := k.of
 	l.mu.Lock()
@@ -154,8 +155,8 @@ func (k *link) recordStatus(theirs *Hello, away error) {
 
 // write sends queued messages over nc until the connection or ctx ends.
 func (k *link) write(ctx context.Context, nc net.Conn) error {
-	// Copy the Member for the goroutines started below, because run may change the address while they are running.
 	open := untilItEnds(ctx, nc)
+	// Copy the Member for the goroutines started below, because run may change the address while they are running.
 	to := k.peer.Member
 	var buffer []byte
 	var sent entries
@@ -170,6 +171,7 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 		case <-open.Done():
 			return nil
 		}
+
 		if m.Type == raftpb.MsgSnap {
 			k.of.running.Go(func() { k.of.node.Sent(m.To, k.of.sendSnapshot(ctx, to, &m)) })
 		} else if !repeated {
@@ -179,8 +181,9 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 				return fmt.Errorf("encode a message: %w", err)
 			}
 		}
+
 		if len(k.waiting) > 0 && len(buffer) < togetherBytes {
-			continue
+			continue // add the next message to the same write
 		}
 		if len(buffer) > 2*togetherBytes && k.aside.CompareAndSwap(false, true) {
 			// The buffer holds a large entry (up to 32 MiB), which must not delay heartbeats.
@@ -195,7 +198,7 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 		sent.queued = len(k.waiting)
 		buffer = buffer[:0]
 		if cap(buffer) > 4*togetherBytes {
-			buffer = nil
+			buffer = nil // do not keep the memory of a large entry
 		}
 	}
 }
@@ -238,7 +241,7 @@ func untilItEnds(ctx context.Context, nc net.Conn) context.Context {
 // entries identifies the most recently written append message (MsgApp), so that duplicates can be skipped. While a slow
 // write is in progress, the Raft library may queue the same entries again for each heartbeat response.
 type entries struct {
-	// term and after are the message's term and the index that precedes its entries.
+	// term and prevIndex are the message's term and the index that precedes its entries.
 	term, after uint64
 	// queued counts the remaining messages that were already in the queue when the write finished. Only these messages
 	// can count as duplicates.

@@ -61,15 +61,15 @@ type Links struct {
 	callers map[string]*caller
 	// open holds the connections that Close must close.
 	open map[net.Conn]struct{}
-	// told records when each error was last logged (see isNews).
+	// lastLogged records when each error was last logged (see shouldLog).
 	told map[string]time.Time
 }
 
 // caller describes the incoming connections from one other node.
 type caller struct {
-	// calls is the number of open connections.
+	// connections is the number of open connections.
 	calls int
-	// says is the address that the node announced in its Hello.
+	// address is the address that the node announced in its Hello.
 	says string
 }
 
@@ -397,7 +397,7 @@ func (l *Links) unlessLogged(err error) error {
 	return err
 }
 
-// isNews reports whether the topic about should be logged, because it has not been logged within logInterval. If so, it
+// shouldLog reports whether topic should be logged, because it has not been logged within logInterval. If so, it
 // records the time.
 func (l *Links) isNews(about string) bool {
 	l.mu.Lock()

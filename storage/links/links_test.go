@@ -43,7 +43,7 @@ func TestStrangersAreToldWhy(t *testing.T) {
 	require.NoError(t, mine.check(&friend), "a node without a log is new")
 }
 
-// fake is a node that notes what it is told.
+// fakeNode is a Node that records the messages it receives.
 type fake struct {
 	log string
 	got chan quorum.Message
@@ -70,7 +70,7 @@ func (f *fake) Sent(uint64, bool)                                  {}
 func (f *fake) Content(*raftpb.Snapshot) (io.ReadCloser, error)    { return nil, io.EOF }
 func (f *fake) Arrive(_ *raftpb.Snapshot, content io.Reader) error { return io.EOF }
 
-// Two nodes may connect before either has a log, and then get different ones. So each message says which it is about.
+// Two nodes may connect before either has a log, and then join different logs. So each message names its log.
 func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
 	heartbeat := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: 2, To: 1}}
 	stranger, snapshot := heartbeat, heartbeat
@@ -113,7 +113,7 @@ func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
 	}
 }
 
-// Nodes with logs of format 1 and this one refuse each other, and both ends hear why.
+// A node with log format 1 and a current node refuse each other, and both get the reason.
 func TestEarlierReleasesAreRefused(t *testing.T) {
 	l := New(&fake{got: make(chan quorum.Message, 9)}, nil, slog.New(slog.DiscardHandler))
 	defer l.Close()
@@ -137,7 +137,7 @@ func TestEarlierReleasesAreRefused(t *testing.T) {
 	require.ErrorIs(t, err, ErrEarlier)
 }
 
-// slow notes how much is to be written within one time-out.
+// slowConn records the size of the largest write, which would have to finish within one timeout.
 type slow struct {
 	net.Conn
 	most int
@@ -152,7 +152,7 @@ func TestASlowNetworkHasTimeForLargeMessages(t *testing.T) {
 	require.LessOrEqual(t, nc.most, piece)
 }
 
-// A node that was frozen may have the same entries sent to it a hundred times.
+// The Raft library may send the same entries a hundred times to a node that was frozen, so the queue needs a limit.
 func TestWhatWaitsForASlowNodeIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // in real time a slow reader could make a write miss its deadline
 		l := New(&fake{log: "L"}, func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }, slog.New(slog.DiscardHandler))
@@ -183,7 +183,8 @@ func TestWhatWaitsForASlowNodeIsBounded(t *testing.T) {
 	})
 }
 
-// A network of 100 Mbit/s needs three seconds for the largest entry, and a node follows a leader for one that it does not hear.
+// A network of 100 Mbit/s needs three seconds for the largest entry, but a follower waits only one second to hear from
+// its leader.
 func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // in real time a slow reader could make a write miss its deadline
 		node := &fake{log: "L", got: make(chan quorum.Message, 9)}
@@ -201,7 +202,7 @@ func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
 		go func() { written <- k.write(t.Context(), ours) }()
 		large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Index: 7, Entries: []raftpb.Entry{{Data: make([]byte, 3*togetherBytes)}}}}
 		l.Send(large)
-		aside := <-calls // nobody reads the entry yet
+		aside := <-calls // the entry has not been read yet, so its write is blocked
 		_, err := bufio.NewReader(aside).ReadSlice('\n')
 		require.NoError(t, err)
 		require.NoError(t, writeHello(aside, "", &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L"}))

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// With and without TLS.
+// setUserTimeout sets the socket option both on a plain connection and on a TLS connection.
 func TestSilentConnectionsEnd(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

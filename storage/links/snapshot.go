@@ -16,9 +16,9 @@ import (
 )
 
 // Each snapshot is sent over a separate connection. After the handshake comes the frame of the MsgSnap message, and
-// then the data in chunks of at most piece bytes. Each chunk is preceded by its length, and an empty chunk marks the
-// end. The receiver replies with the line "whole" if it has stored the snapshot, and otherwise closes the connection
-// without a reply.
+// then the data in chunks of at most chunkSize bytes. Each chunk is preceded by its length, and an empty chunk marks
+// the end. The receiver replies with the line snapshotAck if it has stored the snapshot, and otherwise closes the
+// connection without a reply.
 const (
 	piece = 256 << 10
 	whole = "whole\n"
@@ -48,6 +48,7 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 		return err
 	}
 	defer l.drop(nc)
+
 	frame, err := appendFrame(nil, l.node.Hello().Log, m)
 	if err != nil {
 		return err

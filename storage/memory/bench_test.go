@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lifecycle is what a committed transaction with two branches applies.
+// lifecycle returns the batches of a committed transaction with two branches.
 func lifecycle(id, at int64) []*storage.Batch {
 	branch := func(revision uint64, n int64) *storage.Batch {
 		return &storage.Batch{XID: testXID(id), Revision: revision, At: at, Add: []storage.Branch{{
@@ -40,8 +40,8 @@ func lifecycle(id, at int64) []*storage.Batch {
 	}
 }
 
-// BenchmarkTransaction is one transaction's five batches, decoded as the log
-// delivers them, among 10,000 live ones; building and encoding them included.
+// BenchmarkTransaction measures the five batches of one transaction in a store with 10,000 live transactions. It
+// includes building the batches, encoding them, and decoding them as the log does.
 func BenchmarkTransaction(b *testing.B) {
 	s := New()
 	fill(b, s, 10_000)
@@ -61,7 +61,7 @@ func BenchmarkTransaction(b *testing.B) {
 	}
 }
 
-// BenchmarkApply is the store's own part of BenchmarkTransaction.
+// BenchmarkApply is like BenchmarkTransaction, but measures only the time spent in the store.
 func BenchmarkApply(b *testing.B) {
 	s := New()
 	fill(b, s, 10_000)
@@ -81,7 +81,7 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// fill begins n transactions with two branches each, through the codec.
+// fill begins n transactions with two branches each. It encodes and decodes each batch, as the log does.
 func fill(tb testing.TB, s *Store, n int) {
 	for i := range int64(n) {
 		for _, batch := range lifecycle(3*i+1, i)[:3] {
@@ -92,9 +92,9 @@ func fill(tb testing.TB, s *Store, n int) {
 	}
 }
 
-// BenchmarkMillion reports the bytes a live transaction takes, and how long
-// Apply took at worst, with and without a snapshot of a million of them being
-// written. On a busy machine both show mostly the scheduler.
+// BenchmarkMillion fills a store with a million live transactions, and reports the bytes per transaction. It also
+// reports the longest Apply, with and without a snapshot being written. On a busy machine, both times mostly reflect
+// the scheduler.
 func BenchmarkMillion(b *testing.B) {
 	var before, after runtime.MemStats
 	runtime.GC()
@@ -137,8 +137,8 @@ func BenchmarkMillion(b *testing.B) {
 	b.ReportMetric(float64(without.Microseconds())/1e3, "longest-ms")
 }
 
-// BenchmarkManyLocks is a branch with 700,000 row locks: how long the store is locked for it at worst, checked as the leader of a
-// cluster does it, and with the rest of its life.
+// BenchmarkManyLocks reports the longest store operation in the life of a branch with 700,000 row locks. This includes
+// the check that the leader of a cluster makes.
 func BenchmarkManyLocks(b *testing.B) {
 	s := New()
 	fill(b, s, 10_000)

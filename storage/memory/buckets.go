@@ -7,14 +7,14 @@ import "iter"
 // Each bucket is an unordered, doubly linked list. So inserting or removing a transaction usually only changes a few
 // pointers. Readers sort a bucket when they need it in order.
 type buckets struct {
-	// which selects the element of txn.beside that this index uses: byDue or byID.
+	// linkIndex selects the element of txn.links that this index uses: byDue or byID.
 	which int
-	// first maps the key of each non-empty bucket to the head of its list.
+	// heads maps the key of each non-empty bucket to the head of its list.
 	first map[int64]*txn
-	keys  sortedSet // the keys of first, in order
+	keys  sortedSet // the keys of heads, in order
 }
 
-// These constants number the indexes that link a transaction (see txn.beside).
+// These constants number the indexes that link a transaction (see txn.links).
 const (
 	byDue = iota
 	byID

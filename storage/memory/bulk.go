@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// bulkKey is the length of a lock key, in bytes, from which the branch's rows are stored as a bulk. (A lock key lists
-// the rows that a branch locks, for example "stock:1,2;orders:7".)
+// minBulkKeyBytes is the length of a lock key from which the branch's rows are stored as a bulk. (A lock key lists the
+// rows that a branch locks, for example "stock:1,2;orders:7".)
 //
 // Inserting a map entry for each of so many rows would block the store for too long. A bulk is built before the store's
 // mutex is taken, and under the mutex it is only compared with the existing locks.
@@ -47,8 +47,8 @@ func hash(row string) uint64 { return maphash.String(seed, row) }
 // isBulk reports whether the rows of a new branch should be stored as a bulk. That requires a long lock key, no shared
 // locks, and an acceptable cost (see equalBulks).
 //
-// A branch with "^" in its lock key or resource id is never a bulk. The function place may split such names differently
-// from the lock key, so offsets could not identify the rows.
+// A branch with "^" in its lock key or resource id is never a bulk. The function rowLocation may split such names
+// differently from the lock key, so offsets could not identify the rows.
 func (l *lockTable) isBulk(b *storage.Branch) bool {
 	size := len(b.LockKey)
 	if size < l.bulkFrom || b.Shares() {
@@ -61,8 +61,8 @@ func (l *lockTable) isBulk(b *storage.Branch) bool {
 	return compared <= equalBulks*size && strings.IndexByte(b.LockKey, '^') < 0 && strings.IndexByte(b.ResourceID, '^') < 0
 }
 
-// bulkOf builds the bulk of a branch, or returns it from the cache l.made. It may be called without the store's mutex.
-// It fails if the lock key is malformed.
+// bulkOf builds the bulk of a branch, or returns it from the cache l.lastBulk. It may be called without the store's
+// mutex. It fails if the lock key is malformed.
 func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
 	if made := l.made.Load(); made != nil && made.branch == b.ID && made.lockKey == b.LockKey {
 		return made, nil
@@ -73,7 +73,7 @@ func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
 	}
 	for _, set := range made.sets {
 		slots := 4
-		for slots*3 < set.count*4 {
+		for slots*3 < set.count*4 { // at most three quarters full
 			slots *= 2
 		}
 		set.slots = make([]uint64, slots)
@@ -188,7 +188,7 @@ func (l *lockTable) conflictOfBulk(t *txn, b *storage.Branch) error {
 	if err != nil {
 		return err
 	}
-	first := uint32(math.MaxUint32)
+	first := uint32(math.MaxUint32) // position of the earliest conflict found so far
 	var held *storage.LockHeld
 	for at, set := range k.sets {
 		here := l.tables[at]

@@ -38,9 +38,9 @@ const shardCount = 256
 type txn struct {
 	state *storage.State // immutable; each batch replaces it
 
-	// holder is the memory account of the application that began the transaction.
+	// account is the memory account of the application that began the transaction.
 	holder *holding
-	bytes  int64 // this transaction's share of holder.bytes
+	bytes  int64 // this transaction's share of account.bytes
 
 	// dueAt is the time under which the due index lists the transaction, or 0.
 	dueAt  int64
@@ -162,6 +162,7 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 		c.tombstones.expire(c.clock)
 		c.idempotencyKeys.expire(c.clock)
 	}
+
 	if t == nil {
 		t = &txn{}
 		c.live[shardOf(id)][id] = t
@@ -174,6 +175,7 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	c.lock(t, b.Add)
 	c.unlock(b, state.Branches)
 	c.keepNotes(b.Notes)
+
 	if b.Finish != nil {
 		c.due.move(t, 0)
 		c.order.remove(t, id/idWidth)
@@ -226,7 +228,7 @@ func (c *content) lock(t *txn, branches []storage.Branch) {
 }
 
 // unlock releases the row locks of the branches that b unlocks or removes, or of all branches if b says so or finishes
-// the transaction. It considers both had, the branches before b, and the branches that b adds.
+// the transaction. It considers both the existing branches and the branches that b adds.
 func (c *content) unlock(b *storage.Batch, had []storage.Branch) {
 	all := b.UnlockAll || b.Finish != nil
 	if !all && len(b.Unlock)+len(b.Remove) == 0 {

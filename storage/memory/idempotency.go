@@ -21,8 +21,8 @@ const (
 // does not start a second transaction. Its content depends only on the applied batches, so all replicas agree.
 type idempotencyKeys struct {
 	byKey map[[16]byte]*storage.Claim
-	// seconds groups the keys by expiry time, in ascending order. Each group's slice is append-only, so a snapshot can
-	// share it.
+	// groups holds the keys by their second of expiry, in ascending order. Each group's slice is append-only, so a
+	// snapshot can share it.
 	seconds []keysOfSecond
 }
 
@@ -32,7 +32,7 @@ type keysOfSecond struct {
 	keys []*storage.Claim
 }
 
-// take records the idempotency key of b, if it has one. If the key is already known, take returns a *storage.Claimed,
+// record stores the idempotency key of b, if it has one. If the key is already known, it returns a *storage.Claimed,
 // unless b is a transaction copied from another store (Batch.Resume).
 func (c *idempotencyKeys) take(b *storage.Batch) error {
 	entry, ok := b.Claim()
@@ -55,7 +55,7 @@ func (c *idempotencyKeys) add(entry storage.Claim) {
 	if len(c.byKey) >= keyCap {
 		c.expire(c.seconds[0].end)
 	}
-	end := (entry.ExpiresAt/1000 + 1) * 1000
+	end := (entry.ExpiresAt/1000 + 1) * 1000 // the next full second
 	i, found := slices.BinarySearchFunc(c.seconds, end, func(s keysOfSecond, end int64) int { return cmp.Compare(s.end, end) })
 	if !found {
 		c.seconds = slices.Insert(c.seconds, i, keysOfSecond{end: end})
@@ -82,7 +82,7 @@ func (s *Store) expiresKeys(b *storage.Batch) bool {
 	return len(b.Add) == 0 && b.At > s.clock && len(s.idempotencyKeys.seconds) > 0 && s.idempotencyKeys.seconds[0].end <= b.At
 }
 
-// writeIdempotencyKeys writes the keys to a snapshot as notes. It calls between before each group, to let other
+// writeIdempotencyKeys writes the keys to a snapshot as notes. It calls yield before each group, to let other
 // goroutines run.
 func writeIdempotencyKeys(out *bufio.Writer, seconds []keysOfSecond, between func()) {
 	for _, second := range seconds {

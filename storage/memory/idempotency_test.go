@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// storedKey is a snapshot with one key. It is a stored format, and must stay readable.
+// storedKey is a snapshot with one idempotency key. This format is stored on disks, so it must stay readable.
 const storedKey = "\x02\x00\x00\x00\x00\x05claim\x2007000000000000000000000000000000" +
 	"\x47000000000005000.07000000000000000000000000000000.0900000000000000.a:1:5\x00"
 

@@ -49,8 +49,8 @@ type holder struct {
 	// branch is the id of the first branch that locked the row. It is 0 if that branch has released the row and another
 	// branch still holds it.
 	branch int64
-	// times is a reference count: how often the row occurs in the lock keys of the transaction's branches. The row is
-	// free when all of them have released it.
+	// refCount is how often the row occurs in the lock keys of the transaction's branches. The row is free when all of
+	// them have released it.
 	times int
 }
 
@@ -93,7 +93,7 @@ func (l *tableLocks) owner(row string) *txn {
 	return nil
 }
 
-// firstOf returns the index in l.many of the first rowSet that contains row, or -1.
+// firstSetWith returns the index in l.bulkSets of the first rowSet that contains row, or -1.
 func (l *tableLocks) firstOf(row string) int {
 	if len(l.many) == 0 {
 		return -1
@@ -117,7 +117,7 @@ func (l *lockTable) acquire(t *txn, b *storage.Branch) {
 		}
 		h, held := here.rows[row]
 		if !held {
-			if here.firstOf(row) < 0 {
+			if here.firstOf(row) < 0 { // otherwise a bulk has already counted the row
 				l.count++
 			}
 			h = holder{txn: t, branch: b.ID}
@@ -193,8 +193,9 @@ func (l *lockTable) holder(here *tableLocks, at table, row string) storage.Lock 
 		if !held {
 			return lockOf(set.txn, set.branch)
 		}
-		h.branch = 0
+		h.branch = 0 // The bulk's branch may be the earlier one.
 	}
+	// If the earliest branch is not known, search for it.
 	branches := h.txn.state.Branches
 	for i := 0; h.branch == 0 && i < len(branches); i++ {
 		if b := &branches[i]; b.Locked && l.names(b, at, row) {
@@ -278,6 +279,7 @@ func (l *lockTable) parts(mu *sync.RWMutex, here *tableLocks, at table) iter.Seq
 				return
 			}
 		}
+
 		mu.RLock()
 		many := slices.Clone(here.many)
 		shared := here.sharers
@@ -287,6 +289,7 @@ func (l *lockTable) parts(mu *sync.RWMutex, here *tableLocks, at table) iter.Seq
 				return
 			}
 		}
+
 		for _, set := range many {
 			for slots := range slices.Chunk(set.slots, partSize) {
 				mu.RLock()

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A snapshot has the notes of its moment; one without notes is as it always was.
+// A snapshot contains the notes that existed when it was taken. A snapshot without notes keeps format version 1.
 func TestSnapshotWithNotes(t *testing.T) {
 	write := func(s *Store) []byte {
 		n, err := s.Snapshot()
@@ -39,7 +39,8 @@ func TestSnapshotWithNotes(t *testing.T) {
 	}
 }
 
-// A log has a step and its notes one after the other: if the step is refused, so are they.
+// In the log, a transaction's step is followed by its notes as separate batches. If the step is refused, the notes are
+// refused too.
 func TestNotesFollowTheirStep(t *testing.T) {
 	s := New()
 	begin := &storage.Batch{XID: "a:1:9", Global: &storage.Global{ID: 9}}

@@ -8,8 +8,8 @@ import (
 // partSize is the number of map entries that are read before the store's mutex is released.
 const partSize = 512
 
-// parts iterates over a map that mu guards, and yields its entries in chunks, converted by take. It holds the read lock
-// only while it collects a chunk, so that a long scan does not block writers.
+// readInChunks iterates over a map that mu guards, and yields its entries in chunks, converted by convert. It holds the
+// read lock only while it collects a chunk, so that a long scan does not block writers.
 //
 // The map may change between two chunks. Every entry that exists during the whole iteration is included. A chunk is
 // valid only until the next one is requested.

@@ -44,8 +44,8 @@ type Reserve struct {
 	used    atomic.Uint64 // percentage of the limit in use, as float64 bits
 
 	mu sync.Mutex
-	// collected is the last result of live. heldThen is the estimated size of all open transactions when that result
-	// was first seen.
+	// lastLiveBytes is the last result of live. heldAtLastGC is the estimated size of all open transactions when that
+	// result was first seen.
 	collected uint64
 	heldThen  int64
 	warned    bool
@@ -74,6 +74,7 @@ func (r *Reserve) Refuse(b *storage.Batch) error {
 	if next := r.nextAsk.Load(); (now >= next || next-now > int64(reserveEvery)) && r.nextAsk.CompareAndSwap(next, now+int64(reserveEvery)) {
 		r.measure()
 	}
+
 	used, full := r.Usage()
 	if !full || r.store.expiresKeys(b) {
 		return nil
@@ -126,11 +127,13 @@ func (r *Reserve) measure() {
 		r.collected = live
 		r.heldThen = held
 	}
+
 	used := 0.0
 	if limit != math.MaxInt64 {
 		used = (float64(live) + float64(max(0, held-r.heldThen))) / float64(limit) * 100
 	}
 	r.used.Store(math.Float64bits(used))
+
 	switch {
 	case used >= fullForLargest && !r.warned:
 		r.warned = true

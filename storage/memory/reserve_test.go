@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// sized begins a transaction of an application with one branch that has so many bytes of data.
+// beginWithData returns a batch that begins a transaction of application, with one branch that has dataBytes bytes of
+// data.
 func sized(application string, id int64, data int) *storage.Batch {
 	b := begin(id, 1, 0)
 	b.Global.ApplicationID = application
@@ -24,17 +25,19 @@ func sized(application string, id int64, data int) *storage.Batch {
 	return b
 }
 
-// reserved is a store whose process may use 100 MiB, of which live bytes are used.
+// storeWithReserve returns a store and its Reserve. The memory limit is 100 MiB, and *live is the size of the live
+// heap.
 func reserved(live *uint64, log *bytes.Buffer) (*Store, *Reserve) {
 	s := New()
 	r := NewReserve(s, slog.New(slog.NewTextHandler(log, nil)))
 	r.live = func() uint64 { return *live }
 	r.limit = func() int64 { return 100 << 20 }
-	r.nextAsk.Store(time.Now().UnixNano() + int64(reserveEvery)) // in a bubble the test says when it is measured, as no time passes
+	r.nextAsk.Store(time.Now().UnixNano() + int64(reserveEvery)) // No time passes under synctest, so only the test triggers measurements.
 	return s, r
 }
 
-// The fuller the memory, the less an application may hold to begin something: the largest stops first.
+// The fuller the memory, the smaller the share that an application may hold and still begin new work. So the largest
+// application is refused first.
 func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
@@ -54,7 +57,7 @@ func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 		live = 64 << 20
 		r.measure()
 		require.NoError(t, offer("large", 40, 1000))
-		live = 67 << 20 // an application may hold 80 % of what all do
+		live = 67 << 20 // an application may now hold 80 % of the memory of all open transactions
 		r.measure()
 		err := offer("large", 50, 1000)
 		require.ErrorIs(t, err, storage.ErrFull)
@@ -62,7 +65,7 @@ func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 		more := &storage.Batch{XID: testXID(10), Revision: 1, Add: []storage.Branch{{ID: 12}}}
 		require.ErrorIs(t, r.Refuse(more), storage.ErrFull, "a branch counts for who began the transaction")
 		require.NoError(t, offer("middle", 60, 1000))
-		live = 74 << 20 // 10 %
+		live = 74 << 20 // the allowed share is now 10 %
 		r.measure()
 		require.ErrorIs(t, offer("middle", 70, 1000), storage.ErrFull)
 		require.NoError(t, offer("small", 80, 1000))
@@ -80,7 +83,7 @@ func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 	})
 }
 
-// A quick application fills much memory before the next garbage collection tells.
+// A fast application can fill a lot of memory before the next garbage collection reveals it.
 func TestMemoryFilledSinceTheLastCollectionCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		live := uint64(60 << 20)
@@ -90,7 +93,7 @@ func TestMemoryFilledSinceTheLastCollectionCounts(t *testing.T) {
 		require.NoError(t, r.Refuse(sized("large", 20, 0)))
 		r.measure()
 		require.ErrorIs(t, r.Refuse(sized("large", 20, 0)), storage.ErrFull)
-		live = 62 << 20 // collected: much was garbage
+		live = 62 << 20 // a collection shows that much of the estimated growth was garbage
 		r.measure()
 		require.NoError(t, r.Refuse(sized("large", 20, 0)))
 		require.NoError(t, s.Apply(t.Context(), finish(10, 1, 5)))
@@ -115,7 +118,7 @@ func TestHoldingsAreWhatTheHeapGrowsBy(t *testing.T) {
 				keys[i] = fmt.Sprintf("%d-%d", id, i)
 			}
 			for _, b := range []*storage.Batch{begin(10*id, 1, 9), register(10*id, 1, 10*id+1, "orders:"+strings.Join(keys, ","))} {
-				decoded, err := storage.DecodeBatch(storage.AppendBatch(nil, b)) // as from the log
+				decoded, err := storage.DecodeBatch(storage.AppendBatch(nil, b)) // like a batch that is read from the log
 				require.NoError(t, err)
 				require.NoError(t, s.Apply(t.Context(), decoded))
 			}
@@ -133,7 +136,7 @@ func TestMemoryIsMeasuredWhenTheClockWasSetBack(t *testing.T) {
 	r.nextAsk.Store(0)
 	require.NoError(t, r.Refuse(sized("a", 10, 1)))
 	live = 99 << 20
-	synctest.Test(t, func(t *testing.T) { // in the year 2000
+	synctest.Test(t, func(t *testing.T) { // synctest sets the clock to the year 2000
 		require.ErrorIs(t, r.Refuse(sized("a", 10, 1)), storage.ErrFull)
 	})
 }

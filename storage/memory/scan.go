@@ -19,7 +19,8 @@ type scan struct {
 	part          []*storage.State
 }
 
-// next fills n.part with the next transactions, sorted by id. At the end of the scan, n.part is empty.
+// scanNext fills cursor.states with the next transactions, sorted by id. At the end of the scan, cursor.states is
+// empty.
 func (s *Store) next(ctx context.Context, n *scan) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -40,7 +41,7 @@ func (s *Store) next(ctx context.Context, n *scan) error {
 				n.part = append(n.part, t.state)
 			}
 		}
-		n.after = key*idWidth + idWidth - 1
+		n.after = key*idWidth + idWidth - 1 // the last id of this bucket
 	}
 	sortByID(n.part)
 	return nil

@@ -56,6 +56,8 @@ func (s *Store) SharesLocks() bool { return true }
 // GroupsLocks implements storage.LockGrouper.
 func (s *Store) GroupsLocks() bool { return true }
 
+// acquireShared adds s to the holders of a shared lock on row. If the branch already holds the row in a different
+// group, its group becomes storage.SeveralGroups.
 func (l *lockTable) acquireShared(here *tableLocks, row string, s sharer) {
 	if i, held := here.sharers[row].find(s.branch); !held {
 		if here.sharers == nil {

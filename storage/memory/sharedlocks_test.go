@@ -36,7 +36,8 @@ func (c heldLock) conflicts(other heldLock) bool {
 	return c.row == other.row && c.xid != other.xid && !(c.shared && other.shared && c.group == other.group)
 }
 
-// ungrouped drops the groups, as a branch that has a row in several is listed once.
+// ungrouped returns the locks without their groups, because a branch that holds a row in several groups is listed only
+// once.
 func ungrouped(locks []heldLock) (all []heldLock) {
 	for _, l := range locks {
 		all = append(all, heldLock{l.xid, l.row, l.shared, ""})
@@ -44,7 +45,7 @@ func ungrouped(locks []heldLock) (all []heldLock) {
 	return all
 }
 
-// The lock table answers as the stored branches say, also after a snapshot is restored.
+// The lock table always agrees with the stored branches, also after a snapshot is restored.
 func TestSharedLocksFollowTheBranches(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ctx := context.Background()

@@ -26,8 +26,8 @@ type Snapshot struct {
 	idempotencyKeys []keysOfSecond
 	lastID          int64
 	clock           int64
-	// found holds, for each shard that is not written yet, the original state of the transactions that have changed
-	// since the snapshot was taken. A nil state means that the transaction did not exist then.
+	// savedStates holds, for each shard that is not written yet, the original state of the transactions that have
+	// changed since the snapshot was taken. A nil state means that the transaction did not exist then.
 	found   [shardCount]map[int64]*storage.State
 	written [shardCount]bool
 	listed  []*storage.State // buffer that is reused for each shard
@@ -85,12 +85,12 @@ func (n *Snapshot) take(i int) []*storage.State {
 	}
 	sortByID(states)
 	n.listed = states
-	// A transaction that changed after list had read it appears twice, with the same pointer.
+	// A transaction that changed after listShard had read it appears twice, with the same pointer.
 	return slices.Compact(states)
 }
 
-// list returns the transactions of shard i that were still unchanged when it read them, and the saved states of the
-// changed transactions. It marks the shard as written, so that keep saves no more states for it.
+// listShard returns the transactions of shard i that were still unchanged when it read them, and the saved states of
+// the changed transactions. It marks the shard as written, so that saveState saves no more states for it.
 func (n *Snapshot) list(i int) (states []*storage.State, found map[int64]*storage.State) {
 	states = n.listed[:0]
 	unchanged := func(id int64, t *txn) *storage.State {
@@ -154,6 +154,7 @@ func (n *Snapshot) Write(w io.Writer) error {
 	if _, err := out.Write(buf); err != nil {
 		return err
 	}
+
 	for i := range shardCount {
 		for j, state := range n.take(i) {
 			if j%statesAtOnce == 0 {
@@ -168,7 +169,8 @@ func (n *Snapshot) Write(w io.Writer) error {
 			buf = encoded
 		}
 	}
-	out.WriteByte(0)
+	out.WriteByte(0) // ends the list of transactions
+
 	for _, g := range n.cohorts {
 		if err := g.write(out, n.between); err != nil {
 			return err
@@ -182,6 +184,8 @@ func (n *Snapshot) Write(w io.Writer) error {
 	return out.Flush()
 }
 
+// write encodes the cohort for a snapshot: the number of tombstones, the expiry time, and then each id with its
+// outcome.
 func (g *cohort) write(out *bufio.Writer, between func()) error {
 	buf := binary.AppendUvarint(out.AvailableBuffer(), uint64(g.count))
 	if _, err := out.Write(binary.AppendVarint(buf, g.expiresAt)); err != nil {
@@ -236,6 +240,7 @@ func readContent(r io.Reader) (*content, error) {
 	}
 	c.clock = in.varint()
 	c.lastID = int64(in.uvarint())
+
 	// Decoding the transactions takes about as long as indexing them, so the two run concurrently.
 	states := make(chan []*storage.State, 4)
 	restored := make(chan error, 1)
@@ -382,6 +387,7 @@ func (r *reader) states(to chan<- []*storage.State) {
 	to <- part
 }
 
+// state decodes a transaction whose encoding has n bytes.
 func (r *reader) state(n uint64) *storage.State {
 	if !r.fill(n) {
 		return nil

@@ -37,6 +37,7 @@ func (s *sortedSet) add(n int64) {
 		s.runs[run] = grown
 		return
 	}
+	// The run is too long, so split it in half.
 	s.runs[run] = grown[:maxRun/2]
 	s.runs = slices.Insert(s.runs, run+1, slices.Clone(grown[maxRun/2:]))
 }

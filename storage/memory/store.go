@@ -17,7 +17,7 @@ type Store struct {
 	closed  bool
 	batches uint64
 	*content
-	// answering tracks the running callbacks of Submit, so that Close can wait for them.
+	// callbacks tracks the running callbacks of Submit, so that Close can wait for them.
 	answering sync.WaitGroup
 	finished  finishHook
 }
@@ -46,8 +46,8 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 	return s.applied(b, func() {})
 }
 
-// applied applies b. If that succeeds, it calls the callback then while it still holds the mutex, so before any other
-// batch is applied.
+// applyThen applies b. If that succeeds, it calls onSuccess while it still holds the mutex, so before any other batch
+// is applied.
 func (s *Store) applied(b *storage.Batch, then func()) error {
 	s.prepare(b)
 	s.mu.Lock()

@@ -40,7 +40,7 @@ func finish(id int64, revision uint64, at int64) *storage.Batch {
 		Finish: &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: at + 180_000}}
 }
 
-// randomBatch draws a batch that often fits the store, and often does not.
+// randomBatch draws a random batch. The store accepts some of these batches, and refuses others.
 func randomBatch(t *rapid.T, s *Store) *storage.Batch {
 	id := rapid.Int64Range(1, 12).Draw(t, "id")
 	state, err := s.Load(context.Background(), testXID(id))
@@ -80,7 +80,7 @@ func snapshotOf(t require.TestingT, s *Store) []byte {
 	return out.Bytes()
 }
 
-// checkIndexes compares locks, due index and counts with what the states say.
+// checkIndexes compares the lock table, the due index and the counters with the stored transactions.
 func checkIndexes(t *rapid.T, s *Store) {
 	holders := map[storage.RowKey]int{}
 	var branches, globals int64
@@ -106,7 +106,7 @@ func checkIndexes(t *rapid.T, s *Store) {
 		resource, name, pk := row.Split()
 		here := s.locks.tables[table{resource, name}]
 		require.NotNil(t, here, row)
-		if here.firstOf(pk) < 0 { // else a branch that names it several times counts once
+		if here.firstOf(pk) < 0 { // a bulk counts a row only once, even if its branch lists the row several times
 			require.Equal(t, n, here.rows[pk].times, row)
 		}
 	}
@@ -141,12 +141,12 @@ func checkIndexes(t *rapid.T, s *Store) {
 	}
 }
 
-// Two stores fed the same batches answer the same and have equal snapshots; a
-// refused batch changes nothing; a snapshot taken earlier does not change.
+// Two stores that apply the same batches return the same results and write equal snapshots. A refused batch changes
+// nothing, and no batch changes a snapshot that was taken earlier.
 func TestEqualBatchesMakeEqualStores(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		one, two := New(), New()
-		one.locks.bulkFrom = rapid.IntRange(1, 6).Draw(t, "bulks") // and to two the same branches are small
+		one.locks.bulkFrom = rapid.IntRange(1, 6).Draw(t, "bulks") // the second store keeps the same branches as ordinary locks
 		var early *Snapshot
 		var want []byte
 		for range rapid.IntRange(1, 60).Draw(t, "batches") {
@@ -201,9 +201,8 @@ func TestRestoreRefusesEveryTruncation(t *testing.T) {
 	require.ErrorIs(t, New().Restore(bytes.NewReader(append(image, 0))), ErrBadSnapshot)
 }
 
-// A shard of any size is listed in small parts, and what happens between them
-// does not reach the snapshot: here transactions end, change and begin at every
-// opportunity.
+// A snapshot lists even a large shard in small chunks, and batches that are applied between the chunks must not affect
+// it. In this test, transactions finish, change and begin each time the snapshot yields.
 func TestSnapshotLetsBatchesInBetween(t *testing.T) {
 	const live = 10*partSize + 1
 	s := New()
@@ -299,7 +298,8 @@ func TestTombstonesAreCapped(t *testing.T) {
 	assert.Equal(t, protocol.StatusCommitted, stones.find(5))
 }
 
-// Who keeps outcomes for a shorter time from now on, because there are many, still learns of the latest transactions.
+// An operator may shorten the retention time because there are too many outcomes. The outcomes of the latest
+// transactions then expire first, but must not be evicted first.
 func TestTheLatestOutcomesStay(t *testing.T) {
 	stones := tombstones{cap: 1000}
 	for id := int64(1); id <= 2000; id++ {
@@ -312,7 +312,8 @@ func TestTheLatestOutcomesStay(t *testing.T) {
 	require.Equal(t, protocol.StatusCommitted, stones.find(2001))
 }
 
-// The ids of a leader may be lower than those of the one before, whose node has a higher number.
+// A new leader may issue lower ids than the previous leader, if its node number is lower. Its outcomes still count as
+// the latest.
 func TestTheLatestOutcomesStayWithAnotherLeader(t *testing.T) {
 	stones := tombstones{cap: 1000}
 	for n := int64(1); n <= 2000; n++ {
@@ -327,7 +328,7 @@ func TestTheLatestOutcomesStayWithAnotherLeader(t *testing.T) {
 
 func TestTombstonesKeepEveryOutcome(t *testing.T) {
 	stones := tombstones{cap: 1 << 30}
-	const n = cohortCap + 1000 // a second cohort of the same time
+	const n = cohortCap + 1000 // enough for a second cohort with the same expiry time
 	for id := int64(1); id <= n; id++ {
 		stones.add(id<<22, storage.Tombstone{Outcome: protocol.GlobalStatus(1 + id%15), ExpiresAt: 1})
 	}
@@ -364,7 +365,8 @@ func ExampleStore() {
 	// Output: row product:1 of jdbc:mysql://db:3306/a is locked by global transaction 127.0.0.1:8091:1, branch 11 (Begin)
 }
 
-// Each bulk is compared with all others, so a transaction of many long branches has few of them.
+// Each new bulk is compared with all existing bulks. To limit that cost, only a few of a transaction's many long
+// branches become bulks.
 func TestManyBulks(t *testing.T) {
 	testenv.Integration(t)
 	s := New()
@@ -388,7 +390,7 @@ func TestManyBulks(t *testing.T) {
 	require.Zero(t, s.locks.count)
 }
 
-// A transaction with very many rows may take more than any number that damage could be told by.
+// A transaction with very many rows can be arbitrarily large, so a huge length alone must not count as corruption.
 func TestSnapshotsHaveNoLargestTransaction(t *testing.T) {
 	image := binary.AppendUvarint([]byte{snapshotVersion, 0, 0}, 1<<40)
 	err := New().Restore(bytes.NewReader(image))

@@ -161,7 +161,7 @@ func (g *cohort) find(id int64) protocol.GlobalStatus {
 }
 
 func (g *cohort) add(id int64, outcome protocol.GlobalStatus) {
-	if (g.count+1)*4 > len(g.ids)*3 {
+	if (g.count+1)*4 > len(g.ids)*3 { // Grow the table before it is more than 3/4 full.
 		old := *g
 		g.alloc(2 * len(old.ids))
 		for i, id := range old.ids {

@@ -84,6 +84,7 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 	if err != nil {
 		return content, err
 	}
+
 	c.Progress.enter("look at the destination", 0)
 	if err := c.checkSharedLocks(ctx); err != nil {
 		return content, err
@@ -91,6 +92,7 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 	if err := c.markUnfinished(ctx); err != nil {
 		return content, err
 	}
+
 	c.Progress.enter("copy the transactions", content.Transactions)
 	if err := c.transactions(ctx); err != nil {
 		return content, err
@@ -109,6 +111,7 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 	if err := errors.Join(c.notes(ctx), c.lastID(ctx)); err != nil {
 		return content, err
 	}
+
 	c.Progress.enter("compare", content.Transactions)
 	if err := c.compare(ctx); err != nil {
 		return content, err
@@ -116,7 +119,9 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 	if err := c.checkExclusive(ctx); err != nil {
 		return content, err
 	}
+
 	c.Progress.enter("finish", 0)
+	// A note with an empty value is deleted, so this removes the mark of an unfinished copy.
 	return content, c.to.PutNote(ctx, storage.Note{Kind: storage.NoteMove, Key: c.Source})
 }
 

@@ -29,7 +29,8 @@ const (
 	source = "dir:old"
 )
 
-// filled is a store with a transaction of each kind, and what a long life leaves.
+// filledStore returns a store with transactions of each kind, and with the other data that a long-running store
+// collects.
 func filled(t testing.TB) *memory.Store {
 	t.Helper()
 	s := memory.New()
@@ -64,7 +65,7 @@ func filled(t testing.TB) *memory.Store {
 		}
 	}
 	require.NoError(t, s.PutNote(t.Context(), storage.Group{Name: "g", Namespace: "public", Cluster: "default"}.Note()))
-	// The latest id is that of a branch that is gone.
+	// The latest id belongs to a branch that has been removed.
 	apply(&storage.Batch{XID: "10.0.0.1:8091:1", Revision: 2, At: now, Add: []storage.Branch{{ID: 900}}})
 	apply(&storage.Batch{XID: "10.0.0.1:8091:1", Revision: 3, At: now, Remove: []int64{900}})
 	return s
@@ -96,7 +97,7 @@ func TestCopy(t *testing.T) {
 	require.Equal(t, statesOf(t, from), statesOf(t, to))
 }
 
-// statesOf are the transactions that filled made.
+// statesOf returns the transactions that filledStore has created.
 func statesOf(t *testing.T, s *memory.Store) []storage.State {
 	t.Helper()
 	var states []storage.State
@@ -109,7 +110,7 @@ func statesOf(t *testing.T, s *memory.Store) []storage.State {
 	return states
 }
 
-// frail is a store that fails after some writes, and that others may have open.
+// failingStore fails after a given number of writes. It can also report that other nodes have it open.
 type frail struct {
 	*memory.Store
 	writes atomic.Int64
@@ -127,7 +128,7 @@ func (f *frail) Apply(ctx context.Context, b *storage.Batch) error {
 
 func (f *frail) Others(context.Context) ([]storage.Node, error) { return f.others, nil }
 
-// busy is a store that refuses each Batch a few times.
+// busyStore refuses each Batch a few times.
 type busy struct {
 	*memory.Store
 	refusals atomic.Int64
@@ -156,7 +157,7 @@ func TestCopyWaitsForABusyStore(t *testing.T) {
 	require.ErrorIs(t, err, storage.ErrUnavailable)
 }
 
-// slow is a store that needs minutes for each transaction, and breaks the list off once.
+// slowStore takes minutes for each transaction of a scan, and interrupts its first scan with an error.
 type slow struct {
 	*memory.Store
 	broken bool
@@ -177,7 +178,7 @@ func (s *slow) Scan(ctx context.Context, after int64, f func(storage.State) bool
 	return err
 }
 
-// A list may take longer than a store may be silent.
+// A scan that makes progress may take longer than the time limit for an unavailable store.
 func TestCopyOfALongList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		from := filled(t)
@@ -187,7 +188,7 @@ func TestCopyOfALongList(t *testing.T) {
 	})
 }
 
-// stuck is a store whose list of locks always ends after the first, for much longer than anybody should wait.
+// stuckStore fails each scan of its locks after the first lock, for much longer than Copy should keep retrying.
 type stuck struct {
 	*memory.Store
 	tries int
@@ -209,7 +210,7 @@ func TestCopyOfAListThatNeverEnds(t *testing.T) {
 	})
 }
 
-// mute is a store that breaks each read off once, in the middle, and does not tell whether a Batch was written.
+// flakyStore interrupts each kind of read once, in the middle. It also reports the outcome of a write as unknown.
 type mute struct {
 	*memory.Store
 	progress *Progress
@@ -285,7 +286,7 @@ func (m *mute) Apply(ctx context.Context, b *storage.Batch) error {
 	return fmt.Errorf("%w: the connection broke", storage.ErrUnknown)
 }
 
-// Whatever a store is asked while it does not answer, it is asked again, and the progress says why nothing moves.
+// Copy retries every operation while a store is unavailable, and the progress report gives the reason for the wait.
 func TestCopyWaitsForAStoreThatDoesNotAnswer(t *testing.T) {
 	o := options()
 	o.Progress = new(Progress)
@@ -299,7 +300,7 @@ func TestCopyWaitsForAStoreThatDoesNotAnswer(t *testing.T) {
 	require.Empty(t, o.Progress.Step().Waits)
 }
 
-// plain is a store that has no commas in the names of transactions.
+// noCommasStore cannot store commas in the names of transactions.
 type plain struct{ *memory.Store }
 
 func (plain) Kept(s storage.State) storage.State {
@@ -316,7 +317,8 @@ func (p plain) Apply(ctx context.Context, b *storage.Batch) error {
 	return p.Store.Apply(ctx, b)
 }
 
-// A destination that lacks characters of a text for people has the transaction all the same.
+// The copy succeeds even if the destination cannot store some characters of a descriptive text, such as a transaction's
+// name.
 func TestCopyToAStoreThatLacksCharacters(t *testing.T) {
 	from := filled(t)
 	require.NoError(t, from.Apply(t.Context(), &storage.Batch{XID: "a:1:901", Global: &storage.Global{ID: 901, Name: "buy, pay"}}))
@@ -324,7 +326,7 @@ func TestCopyToAStoreThatLacksCharacters(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// denied is a store whose user lacks a right.
+// deniedStore refuses writes, because its database user lacks a permission.
 type denied struct{ *memory.Store }
 
 func (denied) Apply(context.Context, *storage.Batch) error {
@@ -340,8 +342,7 @@ func TestCopyDoesNotWaitForWhatDoesNotPass(t *testing.T) {
 	})
 }
 
-// Wherever a copy stops, the destination is refused, and the next attempt makes it
-// whole.
+// Wherever a copy is interrupted, the destination is marked as unfinished, and the next attempt completes the copy.
 func TestCopyGoesOn(t *testing.T) {
 	from := filled(t)
 	want := content(t, from)
@@ -413,7 +414,7 @@ func TestCopyRefuses(t *testing.T) {
 
 func (f *frail) states(t *testing.T) []storage.State { return statesOf(t, f.Store) }
 
-// liar is a store that keeps something else than it was given.
+// corruptingStore changes each Batch before it stores it.
 type liar struct {
 	*memory.Store
 	change func(b *storage.Batch)
@@ -436,7 +437,7 @@ func (l liar) Apply(ctx context.Context, b *storage.Batch) error {
 	return l.Store.Apply(ctx, b)
 }
 
-// A token that is withdrawn between two attempts gives no access to the copy.
+// A token that is revoked between two attempts must not give access to the destination.
 func TestCopyWithdrawsTokens(t *testing.T) {
 	from := filled(t)
 	to := &frail{Store: memory.New()}
@@ -458,7 +459,7 @@ func TestCopyWithdrawsTokens(t *testing.T) {
 	require.Equal(t, []storage.Note{token("new", "reader")}, there)
 }
 
-// What a destination has lost or changed is found, whatever it is.
+// The final comparison detects any data that the destination has lost or changed.
 func TestCopyIsCompared(t *testing.T) {
 	for name, change := range map[string]func(b *storage.Batch){
 		"revision": func(b *storage.Batch) { b.Resume++ },
@@ -500,7 +501,7 @@ func TestCopyIsCompared(t *testing.T) {
 	})
 }
 
-// groupless keeps no transaction groups.
+// groupless is a store that discards transaction groups.
 type groupless struct{ *memory.Store }
 
 func (g groupless) PutNote(ctx context.Context, n storage.Note) error {
@@ -510,7 +511,7 @@ func (g groupless) PutNote(ctx context.Context, n storage.Note) error {
 	return g.Store.PutNote(ctx, n)
 }
 
-// orphaned lists a lock of no transaction.
+// orphaned is a store that lists a lock which belongs to no transaction.
 type orphaned struct{ *memory.Store }
 
 func (orphaned) ScanLocks(_ context.Context, f func(storage.RowKey, storage.Lock) bool) error {
@@ -518,13 +519,13 @@ func (orphaned) ScanLocks(_ context.Context, f func(storage.RowKey, storage.Lock
 	return nil
 }
 
-// lockless lists no locks and checks none.
+// lockless is a store that neither lists nor checks locks.
 type lockless struct{ *memory.Store }
 
 func (lockless) ScanLocks(context.Context, func(storage.RowKey, storage.Lock) bool) error { return nil }
 func (lockless) CheckLocks(context.Context, string, []storage.RowKey) error               { return nil }
 
-// Whatever a state is, there and back again it is the same to the byte.
+// For any transactions, the snapshots of the source and the copy are identical, byte for byte.
 func TestCopyOfAnyState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		from, to := memory.New(), memory.New()
@@ -541,7 +542,7 @@ func TestCopyOfAnyState(t *testing.T) {
 				s.Branches = append(s.Branches, storage.Branch{ID: id + int64(j), LockKey: fmt.Sprintf("t:%d", id), Locked: rapid.Bool().Draw(t, "locked")})
 			}
 			if err := from.Apply(t.Context(), storage.Whole(&s)); errors.Is(err, storage.ErrMoved) || errors.Is(err, storage.ErrInvalidBatch) {
-				continue // the same id again
+				continue // this id was drawn before
 			}
 		}
 		_, err := Copy(t.Context(), from, to, options())

@@ -32,8 +32,8 @@ func (p *retryingStore) retry(ctx context.Context, try func() error) error {
 	return p.list(ctx, func(func(int)) error { return try() })
 }
 
-// list works like retry, but for a scan, which may take longer than the time limit even when it succeeds. try must call
-// heard after each item, with the item's number.
+// retryScan works like retry, but for a scan, which may take longer than the time limit even when it succeeds. try must
+// call onItem after each item, with the item's number.
 //
 // The time limit restarts whenever the scan gets further than it has before. So a scan that starts over and always
 // fails at the same item still times out.

@@ -7,7 +7,7 @@ import (
 
 // writers runs a limited number of writes concurrently, and keeps the first error.
 type writers struct {
-	// free is a semaphore with one element for each running write.
+	// slots is a semaphore with one element for each running write.
 	free   chan struct{}
 	failed chan struct{} // closed by the first error
 	once   sync.Once

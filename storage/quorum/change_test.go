@@ -8,8 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Members change while nodes and the network fail. At the first moment at which a leader says that the change is done, the power fails, and a
-// minority of those who vote never comes back, nor does anybody who has left. The rest must go on.
+// The membership changes while nodes and the network fail. As soon as a leader reports that the change is complete, the
+// power fails. A minority of the voters never comes back, and neither do the removed nodes. The remaining voters must
+// elect a leader.
 func TestAnyMajorityGoesOnAfterAChange(t *testing.T) {
 	losses := 0
 	for seed := *seedFrom; seed < *seedFrom+*seeds; seed++ {
@@ -46,7 +47,7 @@ func TestAnyMajorityGoesOnAfterAChange(t *testing.T) {
 			m.asleep = 0
 			m.disk.Crash(w.random)
 		}
-		w.run(w.now + 10*time.Millisecond) // what was on its way is lost
+		w.run(w.now + 10*time.Millisecond) // messages in flight are lost
 		if len(voters) < 3 {
 			continue
 		}
@@ -62,7 +63,8 @@ func TestAnyMajorityGoesOnAfterAChange(t *testing.T) {
 	t.Logf("%d power failures", losses)
 }
 
-// settled are the ids of those who vote, if a leader says that they know it.
+// settledVoters returns the sorted ids of the voters if the leader reports that the membership is settled, and
+// otherwise nil.
 func (w *world) settled() []uint64 {
 	if sure := w.sure(); len(sure) == 1 && sure[0].node.Settled() {
 		return slices.Sorted(slices.Values(sure[0].standing.Members.Voters))

@@ -9,8 +9,8 @@ import "time"
 // promises not to vote have expired (see lease.go). Otherwise they wait for a whole election timeout, because the
 // leader may only be slow.
 
-// electionDeadline returns the time at which this node should campaign to replace the leader that it followed last.
-// stands is false if the node has no such deadline, for example because it is the leader or is not a voter.
+// electionDeadline returns the time at which this node should campaign to replace the leader that it followed last. ok
+// is false if the node has no such deadline, for example because it is the leader or is not a voter.
 func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 	p := &n.promises
 	if n.isSoleVoter() && !n.isLeader {
@@ -19,6 +19,7 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 	if p.leader == 0 || p.term != n.status.Term || n.isLeader {
 		return 0, false
 	}
+
 	followed := p.until - n.promiseDuration()
 	at = followed + n.config.Timeout
 	// A busy node may process the leader's last messages after it has seen the disconnect. But if messages still arrive
@@ -27,6 +28,8 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 		at = max(p.until, p.disconnectedAt)
 	}
 	at = max(at, p.nextCampaign)
+
+	// Wait one more tick for each voter that comes before this node, not counting the leader.
 	for _, id := range n.applied.Members.Voters {
 		if id == n.config.ID {
 			return at, true

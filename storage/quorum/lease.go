@@ -44,8 +44,8 @@ const (
 type promises struct {
 	// until is the time from which this node may vote again.
 	until time.Duration
-	// term, leader and asked describe the newest leader's message that this node has accepted: its term, its sender and
-	// its Message.Asked.
+	// term, leader and leaderSentAt describe the newest leader's message that this node has accepted: its term, its
+	// sender and its Message.Asked.
 	term   uint64
 	leader uint64
 	asked  time.Duration
@@ -111,7 +111,7 @@ func (n *Node) leaseExpiry() time.Duration {
 // majoritySince returns the latest time such that a majority of voters has acknowledged a message sent at or after it.
 // This node counts as having acknowledged just now.
 func (n *Node) majoritySince(voters []uint64) time.Duration {
-	var times [16]time.Duration
+	var times [16]time.Duration // avoids an allocation
 	heard := times[:0]
 	for _, id := range voters {
 		if id == n.config.ID {
@@ -121,7 +121,7 @@ func (n *Node) majoritySince(voters []uint64) time.Duration {
 		}
 	}
 	slices.Sort(heard)
-	return heard[(len(heard)-1)/2]
+	return heard[(len(heard)-1)/2] // the elements from this one on are a majority
 }
 
 // silentAfter is the number of election timeouts after which a member that does not respond counts as silent. It is

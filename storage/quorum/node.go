@@ -129,6 +129,7 @@ func Open(config Config) (node *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	defer func() {
 		if n.failOnPanic(recover()); n.failed != nil {
 			node = nil
@@ -147,6 +148,7 @@ func Open(config Config) (node *Node, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("start Raft: %w", err)
 	}
+
 	n.publishStatus()
 	if n.state.Term <= firstTerm {
 		n.promises.until = 0 // it has never followed a leader
@@ -160,7 +162,7 @@ func Open(config Config) (node *Node, err error) {
 // ErrNotLeader means that this node does not lead. Nothing was written.
 var ErrNotLeader = errors.New("this node does not lead the cluster")
 
-// Propose appends an entry to the log, provided that in is still the current leadership. Otherwise it returns
+// Propose appends an entry to the log, provided that leadership is still the current leadership. Otherwise it returns
 // ErrNotLeader.
 //
 // While that leadership lasts, exactly the proposed entries are applied, in the order of the calls, because only the
@@ -185,6 +187,7 @@ func (n *Node) Receive(m Message, now time.Duration) {
 	if m.To != n.config.ID || !betweenNodes(m.Type) {
 		return
 	}
+
 	if isUnforcedVoteRequest(&m) {
 		// Keep the promise not to vote. Raft also refuses votes while it knows of a leader, but it forgets the leader
 		// when any message carries a higher term. The promise must hold for its full duration.
@@ -215,6 +218,7 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		n.failOnPanic(contradiction(fmt.Sprintf("entry %d is of term %d there", m.Index, m.LogTerm)))
 		return
 	}
+
 	_ = n.raw.Step(m.Message) // Step only fails for responses from nodes that are no longer members.
 	if status := n.raw.BasicStatus(); FromLeader(m.Type) && status.Lead == m.From && status.Term == m.Term {
 		n.extendPromise(&m)
@@ -331,6 +335,7 @@ func (n *Node) Turn(now time.Duration) (err error) {
 	if n.isLeader && n.transferredTerm == n.status.Term {
 		n.leaveTerm()
 	}
+
 	for n.raw.HasReady() {
 		if err := n.handleReady(n.raw.Ready()); err != nil {
 			return err
@@ -469,7 +474,7 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 	return nil
 }
 
-// send sends the messages that need not wait for the write if written is false, and the remaining messages if it is
+// send sends the messages that need not wait for the write if afterWrite is false, and the remaining messages if it is
 // true. It adds the lease timestamps.
 func (n *Node) send(messages []raftpb.Message, written bool) {
 	for _, m := range messages {

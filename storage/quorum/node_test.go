@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal/simdisk"
 )
 
-// started is a cluster with a leader, and the others in the order of their ids.
+// startCluster returns a cluster that has elected a leader. followers holds the other founding voters, in the order of
+// their ids.
 func started(t *testing.T, begun, more int) (w *world, leader *member, others []*member) {
 	w = newWorld(t, 1, begun, more)
 	w.run(5 * time.Second)
@@ -27,7 +28,8 @@ func started(t *testing.T, begun, more int) (w *world, leader *member, others []
 	return w, leader, others
 }
 
-// step runs the world for a while, for a test that waits for something. It ends a test that would wait for ever.
+// step advances the simulation by d, for a test that waits for a condition. It fails a test that has waited for a
+// simulated minute.
 func (w *world) step(t *testing.T, d time.Duration) {
 	t.Helper()
 	w.run(w.now + d)
@@ -35,7 +37,8 @@ func (w *world) step(t *testing.T, d time.Duration) {
 	require.Less(t, w.now, time.Minute, "what the test waits for has not happened in a simulated minute")
 }
 
-// The next leader is elected at once, in spite of all promises, and the last one may not hear of it.
+// After a leadership transfer, the successor is elected at once despite all promises, and the old leader may not learn
+// of it.
 func TestALeaderThatGivesItsLeadAwayLosesItsLease(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	for _, o := range others {
@@ -48,7 +51,8 @@ func TestALeaderThatGivesItsLeadAwayLosesItsLease(t *testing.T) {
 	require.Len(t, w.sure(), 1)
 }
 
-// Raft's library forwards such a message to the leader, which would have another node lead while its lease lasts.
+// Only the leader itself may start a transfer. The Raft library would accept a follower's request, and another node
+// could then lead while the old lease is still valid.
 func TestNobodyElseGivesTheLeadAway(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	for _, o := range others { // so that the leader does not hear of an election
@@ -63,7 +67,8 @@ func TestNobodyElseGivesTheLeadAway(t *testing.T) {
 	require.Equal(t, []*member{leader}, w.sure())
 }
 
-// Two nodes that were given older copies of their directories are a majority. The third keeps what was decided.
+// Two nodes that were restored from older copies of their directories form a majority. The third node must not let them
+// replace its committed entries.
 func TestWhatWasDecidedIsNotReplaced(t *testing.T) {
 	_, leader, others := started(t, 3, 0)
 	node := others[0].node
@@ -75,7 +80,7 @@ func TestWhatWasDecidedIsNotReplaced(t *testing.T) {
 	require.Equal(t, last, others[0].log.Last())
 }
 
-// A change of members that another leader's entries have replaced is none that is under way.
+// A membership change that another leader's entries have replaced no longer counts as pending.
 func TestAReplacedChangeOfMembersIsForgotten(t *testing.T) {
 	w, leader, others := started(t, 3, 1)
 	learns := raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode, NodeID: 4}
@@ -101,7 +106,8 @@ func TestAReplacedChangeOfMembersIsForgotten(t *testing.T) {
 	require.NoError(t, w.wrong)
 }
 
-// Raft's library takes a change that it had no room for as one that is under way, and refuses the next one without an error.
+// If the Raft library has no room for a membership change, it still considers the change pending, and drops the next
+// change without an error.
 func TestARefusedChangeOfMembersIsNotUnderWay(t *testing.T) {
 	w, leader, _ := started(t, 1, 1)
 	learns := raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode, NodeID: 2}
@@ -118,8 +124,9 @@ func TestARefusedChangeOfMembersIsNotUnderWay(t *testing.T) {
 	}
 }
 
-// A leader that gives its lead away may end at once. While members change, and until the next leader knows that they have, both the old
-// and the new ones would have to elect it.
+// A leader may stop right after it has transferred the leadership. So it must not transfer until its successor knows
+// that a membership change is complete. Before that, the successor would need a majority of both the old and the new
+// voters.
 func TestTheLeadStaysWhileMembersChange(t *testing.T) {
 	w, leader, others := started(t, 3, 1)
 	next, lost := others[0], others[1]
@@ -154,8 +161,8 @@ func TestTheLeadStaysWhileMembersChange(t *testing.T) {
 	require.Len(t, w.sure(), 1)
 }
 
-// Who sees that a change of members has ended may stop the nodes, and never start those again that have left. The rest must not come back
-// to a time when their votes were needed.
+// An operator who sees that a membership change is complete may stop all nodes, and never restart the removed nodes.
+// The remaining nodes must not restart with an older membership, in which they need the votes of the removed nodes.
 func TestNodesRememberWhoTakesPart(t *testing.T) {
 	w, leader, others := started(t, 3, 1)
 	stays := others[0]
@@ -170,12 +177,12 @@ func TestNodesRememberWhoTakesPart(t *testing.T) {
 	w.run(w.now + 5*time.Second)
 	change(raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode, NodeID: comes.id}, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: lost.id})
 	for !slices.Contains(leader.standing.Members.Voters, comes.id) || !leader.node.Settled() {
-		w.step(t, 1) // the next event
+		w.step(t, 1) // run only the next event
 	}
 	for _, m := range []*member{leader, stays, comes} {
 		end(m)
 	}
-	w.run(w.now + 10*time.Millisecond) // what was on its way is lost
+	w.run(w.now + 10*time.Millisecond) // messages in flight are lost
 	stays.start()
 	comes.start()
 	w.run(w.now + 10*time.Second)
@@ -183,7 +190,8 @@ func TestNodesRememberWhoTakesPart(t *testing.T) {
 	require.Len(t, w.sure(), 1)
 }
 
-// Its log begins with others, whose votes it does not need.
+// The only remaining voter leads at once after a restart, although its log begins with a membership that includes other
+// voters.
 func TestWhoIsLeftAloneLeadsAtOnce(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	leader.run(func() {
@@ -203,7 +211,8 @@ func TestWhoIsLeftAloneLeadsAtOnce(t *testing.T) {
 	require.Equal(t, []*member{leader}, w.sure())
 }
 
-// It may have told others what follows from that, and be the only one that still has its disk.
+// A node that stops must remember which entries are committed. It may already have acted on them, and may be the only
+// node that still has its disk.
 func TestAStoppedNodeKnowsWhatWasDecided(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	last := others[0]
@@ -221,7 +230,8 @@ func TestAStoppedNodeKnowsWhatWasDecided(t *testing.T) {
 	require.Len(t, last.values, 1)
 }
 
-// The message that has the next leader stand may be lost. Then the cluster waits for this one to leave its term.
+// The message that makes the successor campaign may be lost. The cluster then has no leader with a lease until the old
+// leader leaves its term.
 func TestALeadThatNobodyTakesIsHadAgainInALaterTerm(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	given := leader.standing.Term
@@ -234,7 +244,8 @@ func TestALeadThatNobodyTakesIsHadAgainInALaterTerm(t *testing.T) {
 	require.Greater(t, w.sure()[0].standing.Term, given)
 }
 
-// A node that was frozen answers all heartbeats at once, and lacks entries of up to 32 MiB.
+// A node that was frozen replies to many heartbeats at once. The entries that it lacks can have up to 32 MiB, so they
+// must not be resent for each reply.
 func TestManyAnswersAtOnceHaveEntriesSentOnce(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	frozen := others[0]
@@ -255,7 +266,7 @@ func TestManyAnswersAtOnceHaveEntriesSentOnce(t *testing.T) {
 	require.Equal(t, leader.log.Last(), frozen.log.Last())
 }
 
-// tally counts the bytes of entries that are sent to a node.
+// sentBytesCounter is a World that counts the bytes of the entries sent to one node.
 type tally struct {
 	World
 	to    uint64
@@ -271,8 +282,8 @@ func (s *tally) Send(m Message) {
 	s.World.Send(m)
 }
 
-// The leader may need the answers of a node that has been away. With a disk that writes 30 MiB a second, 64 MiB at once cost it the lead
-// again and again.
+// The leader may need the responses of a lagging node for its majority. If that node's disk writes 30 MiB a second,
+// sending it 64 MiB at once would make the leader lose its leadership repeatedly.
 func TestANodeThatLagsIsNotSentAllAtOnce(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	behind := others[0]
@@ -298,7 +309,7 @@ func TestANodeThatLagsIsNotSentAllAtOnce(t *testing.T) {
 	require.Equal(t, leader.log.Last(), behind.log.Last())
 }
 
-// Raft's library panics when it cannot read an entry.
+// The Raft library panics when it cannot read an entry. The node must return an error instead.
 func TestAnUnreadableEntryIsAnError(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	w.part(leader, others[0], true)
@@ -319,7 +330,8 @@ func TestAnUnreadableEntryIsAnError(t *testing.T) {
 	require.ErrorIs(t, w.wrong, journal.ErrDamaged)
 }
 
-// Without this a node would go on from its newest snapshot, and what it had acknowledged since would be gone.
+// A node whose log is lost must not start. It would continue from its newest snapshot, without the entries that it has
+// acknowledged since.
 func TestALostLogIsDamage(t *testing.T) {
 	log, err := journal.Open(simdisk.New(), journal.Options{})
 	require.NoError(t, err)
@@ -327,7 +339,7 @@ func TestALostLogIsDamage(t *testing.T) {
 	require.ErrorIs(t, err, journal.ErrDamaged)
 }
 
-// It has forgotten entries that it had acknowledged, and votes.
+// A node that starts from an old copy of its log has forgotten its votes and the entries that it has acknowledged.
 func TestAnOldCopyOfALogIsNoticed(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	old := others[0].disk.Clone()
@@ -342,8 +354,8 @@ func TestAnOldCopyOfALogIsNoticed(t *testing.T) {
 	require.ErrorIs(t, w.wrong, journal.ErrDamaged)
 }
 
-// A node that was late lets ticks pass at once just after it has followed its leader, and then stands for election
-// itself that much earlier. The lease must have ended, even if that node's clock is a quarter faster.
+// A follower that was stalled may catch up on several ticks right after it has accepted the leader's message, and so
+// campaigns that much earlier. The lease must have expired by then, even if the follower's clock runs a quarter faster.
 func TestTheLeaseEndsBeforeAFollowerStands(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newWorld(t, seed, 3, 0)
@@ -354,7 +366,7 @@ func TestTheLeaseEndsBeforeAFollowerStands(t *testing.T) {
 			w.part(leader, o, true)
 		}
 		w.run(w.now + 8*time.Second)
-		require.NoError(t, w.wrong, "seed %d", seed) // two nodes would be sure to lead
+		require.NoError(t, w.wrong, "seed %d", seed) // fails if two nodes have held a lease at once
 		require.Len(t, w.sure(), 1, "seed %d", seed)
 		require.NotEqual(t, leader.id, w.sure()[0].id, "seed %d", seed)
 	}
@@ -363,7 +375,8 @@ func TestTheLeaseEndsBeforeAFollowerStands(t *testing.T) {
 	require.LessOrEqual(t, leaseShare*1.25, 1.0*promiseShare)
 }
 
-// When a leader's process ends, so do its connections. The others wait until their promises to it are over, and no longer.
+// When the leader's process dies, its connections close. The followers then wait only until their promises have
+// expired.
 func TestADeadLeaderIsReplacedWhenThePromisesEnd(t *testing.T) {
 	const worlds, slowestClock = 20, 90
 	replaced := 0
@@ -384,7 +397,8 @@ func TestADeadLeaderIsReplacedWhenThePromisesEnd(t *testing.T) {
 	require.Greater(t, replaced, worlds*3/4, "a message is late now and then")
 }
 
-// A leader that one follower hears keeps its lead, though the other one asks for votes and the connection ends again and again.
+// A leader that still reaches one follower keeps its leadership. That holds even if the other follower asks for votes,
+// and the first follower's connection closes repeatedly.
 func TestTheEndOfAConnectionBreaksNoPromise(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
 	w.part(leader, others[1], true)
@@ -396,7 +410,8 @@ func TestTheEndOfAConnectionBreaksNoPromise(t *testing.T) {
 	require.Equal(t, []*member{leader}, w.sure())
 }
 
-// While members change, either group could elect a leader of its own.
+// During a membership change, the lease needs promises from a majority of both the old and the new voters. Otherwise
+// either group could elect another leader.
 func TestBothMajoritiesPromiseWhileMembersChange(t *testing.T) {
 	n := Node{config: Config{ID: 1}, now: 10, promises: promises{acked: map[uint64]time.Duration{2: 9, 3: 9, 4: 1, 5: 1}}}
 	n.applied.Members = raftpb.ConfState{Voters: []uint64{1, 2, 3}, VotersOutgoing: []uint64{1, 4, 5}}

@@ -27,21 +27,21 @@ var (
 
 const simTimeout = time.Second
 
-// world is a cluster in which only the scheduler moves. All that happens follows from the seed.
+// world is a simulated cluster, driven only by its schedule of events. The seed determines everything that happens.
 type world struct {
 	seed   uint64
 	random *rand.Rand
-	now    time.Duration // no node knows it
+	now    time.Duration // the true time; each node sees only its own clock
 	events schedule
 	number int
-	nodes  []*member          // those of the beginning first
-	begun  int                // how many those are
+	nodes  []*member          // the founding voters come first
+	begun  int                // number of founding voters
 	cut    map[[2]uint64]bool // links that lose all messages
-	loss   int                // percent
+	loss   int                // percentage of messages that are lost
 
-	// committed is what each entry is, as the first node said that applied it.
+	// committed holds the content of each entry, as reported by the first node that applied it.
 	committed map[uint64]string
-	// acknowledged are the values of which some leader has said that they are durable.
+	// acknowledged holds the values that a leader has reported as durable.
 	acknowledged []uint64
 	value        uint64
 	reads, leads int
@@ -84,29 +84,29 @@ func (w *world) fail(format string, args ...any) {
 	}
 }
 
-// member is a node, its machine and its disk.
+// member simulates one node, with its machine and its disk.
 type member struct {
 	world *world
 	id    uint64
 	disk  *simdisk.Disk
 	log   *journal.Journal
 	node  *Node // nil while it is down
-	life  int   // counts the starts
-	wakes int   // the life in which a call for its clock is on its way
-	// rate is how fast its clock runs, in percent.
+	life  int   // increases with each start and crash, so that older events are ignored
+	wakes int   // the incarnation for which a timer is scheduled, or 0
+	// clockRate is the speed of the node's clock, in percent of the true speed.
 	rate int
-	// release is that of its program. Nodes of different ones hear nothing of each other.
+	// release is the version of the node's program. Nodes with different releases cannot exchange messages.
 	release  int
-	asleep   time.Duration // until when it gets no processor
+	asleep   time.Duration // the node gets no CPU time until then
 	standing Standing
 
-	proposed []uint64 // in the present leadership, and not applied yet
+	proposed []uint64 // values proposed in the current leadership, and not applied yet
 	applied  uint64
 	values   map[uint64]bool
 	snapshot snapshot
 }
 
-// snapshot is durable.
+// snapshot is a member's durable snapshot, which survives a crash.
 type snapshot struct {
 	base    journal.Base
 	applied uint64
@@ -165,7 +165,7 @@ func (m *member) crash() {
 		m.disk.Crash(m.world.random)
 	}
 	down := 4 * time.Second
-	if m.world.chance(60) { // so short that promises hold that it has forgotten
+	if m.world.chance(60) { // so short that the node restarts before its forgotten promise has expired
 		down = 300 * time.Millisecond
 	}
 	life := m.life
@@ -176,7 +176,7 @@ func (m *member) crash() {
 	})
 }
 
-// hangUp ends the connections to a node, which the others notice if nothing keeps them from it.
+// hangUp closes the connections to this node. Each other node notices that with a probability of 70 %.
 func (m *member) hangUp() {
 	for _, o := range m.world.nodes {
 		if o != m && m.world.chance(70) {
@@ -185,7 +185,8 @@ func (m *member) hangUp() {
 	}
 }
 
-// run has the node do something when it is awake.
+// run calls do and then Turn, as soon as the node is not paused. It does nothing if the node is down or has restarted
+// by then.
 func (m *member) run(do func()) {
 	life := m.life
 	var later func()
@@ -267,7 +268,7 @@ func (m *member) Send(msg Message) {
 	}
 }
 
-// durable reports whether the node's disk has what a message says.
+// durable reports whether the node's disk already has the state that msg relies on.
 func (m *member) durable(msg *Message) bool {
 	state := m.log.State()
 	last := m.log.Last()
@@ -276,7 +277,7 @@ func (m *member) durable(msg *Message) bool {
 		return state.Term > msg.Term || state.Term == msg.Term && (msg.Reject || state.Vote == msg.To)
 	case raftpb.MsgAppResp:
 		return state.Term >= msg.Term && (msg.Reject || msg.Index <= last)
-	case raftpb.MsgHeartbeatResp: // the leader may say then that a change of members is done
+	case raftpb.MsgHeartbeatResp: // this response may let the leader report a membership change as complete
 		return state.Term >= msg.Term && !m.forgetsMembers()
 	case raftpb.MsgVote:
 		return state.Term >= msg.Term && msg.Index <= last
@@ -286,7 +287,8 @@ func (m *member) durable(msg *Message) bool {
 	return true
 }
 
-// forgetsMembers reports whether the node knows of a change of members that its disk has only as a proposal.
+// forgetsMembers reports whether the node knows of a committed membership change that its disk does not yet record as
+// committed.
 func (m *member) forgetsMembers() bool {
 	written, known := max(m.log.State().Commit, m.log.Base().Index), min(m.node.state.Commit, m.log.Last())
 	if written >= known {
@@ -296,14 +298,14 @@ func (m *member) forgetsMembers() bool {
 	return err == nil && slices.ContainsFunc(entries, func(e raftpb.Entry) bool { return e.Type == raftpb.EntryConfChangeV2 })
 }
 
-// sentSnapshot tells the node what became of a message, if that was a snapshot.
+// sentSnapshot reports to the node whether msg has arrived, if msg carries a snapshot.
 func (m *member) sentSnapshot(msg *Message, arrived bool) {
 	if msg.Type == raftpb.MsgSnap {
 		m.world.after(0, func() { m.run(func() { m.node.SnapshotSent(msg.To, arrived) }) })
 	}
 }
 
-// incoming has snapshots that have arrived and may be installed.
+// incoming holds the snapshots that each member has received and may install.
 var incoming = map[*member][]snapshot{}
 
 func (m *member) arrived(s snapshot) { incoming[m] = append(incoming[m], s) }
@@ -366,7 +368,8 @@ func (m *member) Stands(s Standing) {
 
 var errDisk = errors.New("the disk fails")
 
-// client proposes a value on a node that leads, and reads on one that holds its lease.
+// client picks a random node, and proposes a value if that node leads. If the node holds its lease, client also checks
+// that it has all acknowledged values.
 func (w *world) client() {
 	m := w.nodes[w.random.IntN(len(w.nodes))]
 	if m.node == nil || m.asleep > w.now {
@@ -385,7 +388,7 @@ func (w *world) client() {
 		value := w.value
 		data := make([]byte, 8, 700)
 		binary.BigEndian.PutUint64(data, value)
-		if w.chance(20) { // so that a crash leaves a part of an append
+		if w.chance(20) { // a larger entry, so that a crash can leave part of an append
 			data = data[:8+w.random.IntN(600)]
 		}
 		m.run(func() {
@@ -399,12 +402,12 @@ func (w *world) client() {
 	}
 }
 
-// disturb does something to the cluster.
+// disturb injects a random fault or change into the cluster.
 func (w *world) disturb() {
 	m := w.nodes[w.random.IntN(len(w.nodes))]
 	other := w.nodes[w.random.IntN(len(w.nodes))]
 	switch w.random.IntN(17) {
-	case 16: // it goes on, and so do the delayed messages
+	case 16: // the node keeps running, and its delayed messages still arrive
 		m.hangUp()
 	case 0, 1:
 		if m.node != nil {
@@ -414,7 +417,7 @@ func (w *world) disturb() {
 		m.asleep = w.now + w.upTo(3*time.Second)
 	case 3:
 		w.cut[[2]uint64{m.id, other.id}] = true
-	case 4: // one node against all others
+	case 4: // isolate one node from all others
 		for _, o := range w.nodes {
 			w.part(m, o, true)
 		}
@@ -424,7 +427,7 @@ func (w *world) disturb() {
 		w.loss = w.random.IntN(40)
 	case 9:
 		m.run(func() {
-			_ = m.node.Transfer(other.id) // which refuses most of the time
+			_ = m.node.Transfer(other.id) // usually refused
 		})
 	case 10:
 		m.run(m.takeSnapshot)
@@ -440,7 +443,7 @@ func (w *world) disturb() {
 	}
 }
 
-// change has the leader, if m is it, change the members.
+// change makes m propose a membership change for other, if m is the leader.
 func (w *world) change(m, other *member) {
 	m.run(func() {
 		now := m.standing.Members
@@ -453,7 +456,7 @@ func (w *world) change(m, other *member) {
 		switch {
 		case learns:
 			changes = append(changes, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode, NodeID: other.id})
-			if len(now.Voters) >= 3 { // in the place of one of the others, in one step
+			if len(now.Voters) >= 3 { // replace an existing voter in the same step
 				changes = append(changes, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: now.Voters[w.random.IntN(len(now.Voters))]})
 			}
 		case votes && len(now.Voters) > 2:
@@ -467,12 +470,13 @@ func (w *world) change(m, other *member) {
 	})
 }
 
-// seeded is the random source of Raft, for its election time-outs.
+// seeded is a deterministic random source for Raft's election timeouts.
 type seeded struct{ *rand.ChaCha8 }
 
 func (s seeded) Read(p []byte) (int, error) { return s.ChaCha8.Read(p) }
 
-// newWorld makes a cluster that has just started.
+// newWorld returns a cluster that has just started. It has founders voters, and extraNodes nodes that are not members
+// yet.
 func newWorld(t testing.TB, seed uint64, begun, more int) *world {
 	w := &world{seed: seed, random: rand.New(rand.NewPCG(seed, 0)), cut: map[[2]uint64]bool{}, committed: map[uint64]string{}, begun: begun}
 	before := crand.Reader
@@ -487,7 +491,7 @@ func newWorld(t testing.TB, seed uint64, begun, more int) *world {
 	return w
 }
 
-// run lets time pass.
+// run processes events until the given time, or until an invariant is violated.
 func (w *world) run(until time.Duration) {
 	for w.wrong == nil && w.now < until {
 		e := heap.Pop(&w.events).(event)
@@ -499,7 +503,7 @@ func (w *world) run(until time.Duration) {
 	}
 }
 
-// sure are the nodes that are sure to lead.
+// leaseHolders returns the nodes that lead and hold a valid lease.
 func (w *world) sure() (all []*member) {
 	for _, m := range w.nodes {
 		if m.node != nil && m.standing.Leads != nil && m.standing.Leads.Holds(m.clock()) {
@@ -509,7 +513,7 @@ func (w *world) sure() (all []*member) {
 	return all
 }
 
-// part cuts the links between two nodes, or mends them.
+// partition cuts or restores the links between two nodes, in both directions.
 func (w *world) part(a, b *member, cut bool) {
 	w.cut[[2]uint64{a.id, b.id}], w.cut[[2]uint64{b.id, a.id}] = cut, cut
 }
@@ -533,14 +537,14 @@ func simulate(t testing.TB, seed uint64) *world {
 	for _, m := range w.nodes {
 		m.disk.Fail = nil
 	}
-	w.run(calm + 20*time.Second) // all of them must agree in the end
+	w.run(calm + 20*time.Second) // all nodes must agree in the end
 	if w.wrong == nil {
 		w.agree()
 	}
 	return w
 }
 
-// agree checks the end, after a time of calm.
+// checkAgreement checks that, after a period without faults, there is one leader and all members have caught up.
 func (w *world) agree() {
 	sure := w.sure()
 	if len(sure) != 1 {
@@ -562,14 +566,14 @@ func (w *world) agree() {
 				missing++
 			}
 		}
-		if missing > 20 { // on their way
+		if missing > 20 { // a few values may still be in flight
 			w.fail("node %d lacks %d values of %d", m.id, missing, len(w.acknowledged))
 		}
 	}
 }
 
-// Whatever happens to nodes, disks, clocks and the network: no acknowledged value is lost, all nodes apply
-// the same entries, and who is sure to lead knows all that was acknowledged.
+// Three invariants hold despite any faults of nodes, disks, clocks and the network. No acknowledged value is lost. All
+// nodes apply the same entries. A leader that holds its lease has all acknowledged values.
 func TestSimulatedClusters(t *testing.T) {
 	acknowledged := 0
 	reads := 0
@@ -586,7 +590,7 @@ func TestSimulatedClusters(t *testing.T) {
 	t.Logf("%d values, %d reads, %d leaderships, %d changes of members", acknowledged, reads, leads, changes)
 }
 
-// A node that restarts has forgotten whom it follows, and until when.
+// A restarted node has forgotten its leader and the end of its promise, but it must still keep that promise.
 func TestARestartedNodeKeepsItsPromise(t *testing.T) {
 	for seed := range uint64(40) {
 		w := newWorld(t, seed, 3, 0)
@@ -596,7 +600,7 @@ func TestARestartedNodeKeepsItsPromise(t *testing.T) {
 		follower := w.nodes[leader.id%3]
 		rival := w.nodes[(leader.id+1)%3]
 		w.part(leader, rival, true)
-		w.run(w.now + 3*time.Second + w.upTo(time.Second)) // the rival asks for votes by now
+		w.run(w.now + 3*time.Second + w.upTo(time.Second)) // by now, the rival is asking for votes
 		w.part(leader, follower, true)
 		follower.crash()
 		follower.start()

@@ -30,6 +30,8 @@ func StartingPoint(log *journal.Journal, snapshot journal.Base) (journal.Base, e
 	if err == nil && term == snapshot.Term {
 		return snapshot, nil
 	}
+
+	// The log does not contain the snapshot's last entry. That is valid only after an interrupted reset.
 	if log.First() > snapshot.Index+1 {
 		return snapshot, fmt.Errorf("%w: it begins with entry %d, and the newest snapshot ends with %d", journal.ErrDamaged, log.First(), snapshot.Index)
 	}
@@ -47,6 +49,7 @@ func (s *logStorage) InitialState() (raftpb.HardState, raftpb.ConfState, error) 
 	return state, s.applied.Members, nil
 }
 
+// Entries reads entries from the journal. A read error stops the node, and the next Turn returns it.
 func (s *logStorage) Entries(lo, hi, limit uint64) ([]raftpb.Entry, error) {
 	entries, err := s.config.Journal.Entries(lo, hi, limit)
 	if err != nil && err != raft.ErrCompacted {

@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Nodes are upgraded one after the other to a release that speaks another protocol, on the same durable state, while clients
-// work and nodes and network fail. The majority passes from one release to the other, and nothing is lost on the way: see
-// storage/format1/DESIGN.md.
+// The nodes are upgraded one at a time to a release with a different protocol and the same durable state. Meanwhile,
+// clients keep working, and nodes and the network fail. The majority moves from the old release to the new release, and
+// no value may be lost. See storage/format1/DESIGN.md.
 func TestRollingUpgradeToAnotherProtocol(t *testing.T) {
 	for seed := range *seeds {
 		w := newWorld(t, seed, 3+2*int(seed%2), 0)

@@ -82,7 +82,7 @@ func classifyError(err error) failure {
 	switch {
 	case errors.Is(err, errElsewhere):
 		return moved
-	case errors.As(err, &dial) && dial.Op == "dial":
+	case errors.As(err, &dial) && dial.Op == "dial": // the primary may be at another address now
 		return moved
 	case errors.Is(err, goredis.ErrPoolTimeout), errors.Is(err, goredis.ErrPoolExhausted), errors.Is(err, goredis.ErrClosed):
 		return absent
@@ -135,7 +135,8 @@ const (
 	answerFenced = 2
 )
 
-// lockHeld decodes the reply with which apply.lua or check.lua reports a lock conflict on one of rows.
+// lockHeld decodes the reply with which apply.lua or check.lua reports a lock conflict on one of rows. The reply is a
+// list of the row's position (counted from 1), and the holder's transaction id, branch id, XID and status.
 func lockHeld(reply any, rows []storage.RowKey) (*storage.LockHeld, error) {
 	bad := fmt.Errorf("%w: a script answered with %.100v", ErrDamaged, reply)
 	list, ok := reply.([]any)

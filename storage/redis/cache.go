@@ -10,9 +10,9 @@ const maxCached = 1 << 16
 type cache struct {
 	mu      sync.Mutex
 	records map[string]*record
-	// lossy is set once Redis has restarted or failed over, and may have lost acknowledged writes. A revision number
-	// can then occur a second time with different content. So a Batch is accepted only if its transaction has been read
-	// again since.
+	// mayHaveLostWrites is set once Redis has restarted or failed over, and may have lost acknowledged writes. A
+	// revision number can then occur a second time with different content. So a Batch is accepted only if its
+	// transaction has been read again since.
 	lossy bool
 }
 
@@ -43,8 +43,8 @@ func (c *cache) drop(x string) {
 	delete(c.records, x)
 }
 
-// invalidate empties the cache after a restart or failover of Redis. It also sets lossy, so that Batches based on
-// earlier reads are refused.
+// invalidate empties the cache after a restart or failover of Redis. It also sets mayHaveLostWrites, so that Batches
+// based on earlier reads are refused.
 func (c *cache) invalidate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

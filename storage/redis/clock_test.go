@@ -18,7 +18,7 @@ import (
 func TestAUserWhoMayNotCallTime(t *testing.T) {
 	server := testenv.Redis(t)
 	server.Do(t, "ACL SETUSER qiao on >secret ~* &* +@read +@write +@scripting +@connection +@pubsub +@transaction +info +config +role")
-	server.Do(t, "CONFIG SET maxmemory-policy volatile-lru") // with which leases use the time, too
+	server.Do(t, "CONFIG SET maxmemory-policy volatile-lru") // with this policy, the leases need TIME too
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	defer log.Close()

@@ -14,8 +14,8 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// kinds are the ways to have Redis that the suites run on: a configuration, and the
-// servers that hold the data.
+// topologies lists the Redis deployments that the test suites run on. Each function starts a deployment, and returns
+// its configuration and the servers that hold the data.
 var kinds = map[string]func(t testing.TB) (Config, []*testenv.RedisServer){
 	"Single": func(t testing.TB) (Config, []*testenv.RedisServer) {
 		s := testenv.Redis(t)
@@ -35,7 +35,7 @@ func behindSentinel(t testing.TB, primary *testenv.RedisServer) (Config, []*test
 	return Config{Mode: Sentinel, MasterName: "main", Sentinels: []string{sentinel.Addr()}, WaitReplicas: 1}, []*testenv.RedisServer{primary}
 }
 
-// The ways differ in how the server is found, and in the beginning of the keys.
+// The topologies differ only in how the store finds the server, and in the prefix of the keys.
 func TestConformance(t *testing.T) {
 	parts := map[string]func(*testing.T){}
 	all := maps.Clone(kinds)

@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Whatever somebody has made of one transaction's keys, that one waits with its locks until
-// they are corrected, and says what to correct; nobody else notices, not even at the hand-over.
+// However a transaction's keys are corrupted, the transaction keeps its locks and waits until they are corrected. The
+// error says which key to correct. Other transactions are not affected, not even during the handover.
 func TestADamagedTransactionWaits(t *testing.T) {
 	t.Parallel()
 	server := testenv.Redis(t)
@@ -24,7 +24,7 @@ func TestADamagedTransactionWaits(t *testing.T) {
 	damaged := begin(t, s, 100, "t:1")
 	fine := begin(t, s, 200, "t:2")
 	dueNow := func() []string {
-		s.node.Hurry() // which looks again at what is damaged
+		s.node.Hurry() // a renewal of the lease also rechecks the damaged transactions
 		xids, err := s.Due(t.Context(), time.Now().UnixMilli(), 10)
 		require.NoError(t, err)
 		return xids
@@ -47,7 +47,7 @@ func TestADamagedTransactionWaits(t *testing.T) {
 		var held *storage.LockHeld
 		require.ErrorAs(t, s.Apply(t.Context(), b), &held)
 		require.Equal(t, damaged.XID, held.Holder.XID)
-		s.cache.drop(damaged.XID) // as another node reads it
+		s.cache.drop(damaged.XID) // read it from Redis, as another node would
 		require.ErrorIs(t, s.Apply(t.Context(), decided(damaged)), storage.ErrDamaged)
 		require.EqualValues(t, 1, s.Stats().Damaged)
 	}
@@ -64,7 +64,7 @@ func TestADamagedTransactionWaits(t *testing.T) {
 		{"SEATA_GLOBAL_100", "SET SEATA_GLOBAL_100 nonsense"},
 	}
 	for i, d := range slices.Concat(damages, handedOver) {
-		if i == len(damages) { // from now on it stands in Seata's form
+		if i == len(damages) { // from here on, the transaction is stored in Seata's form
 			require.NoError(t, s.Close())
 			s = open(t, cfg)
 		}
@@ -82,7 +82,8 @@ func TestADamagedTransactionWaits(t *testing.T) {
 	}
 }
 
-// What a Java coordinator left damaged is found when it is corrected, although its lists go.
+// A damaged transaction that a Java coordinator has left is found once it is corrected, although Seata's lists have
+// been deleted by then.
 func TestADamagedTransactionOfJavas(t *testing.T) {
 	server := testenv.Redis(t)
 	cfg := Config{Address: server.Addr()}

@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// writers are goroutines that begin transactions and add branches.
+// writers runs goroutines that begin transactions and add branches.
 type writers struct {
 	t       *testing.T
 	s       *Store
@@ -33,7 +33,7 @@ type writers struct {
 	applied atomic.Int64
 	failed  atomic.Int64
 	mu      sync.Mutex
-	states  []storage.State // as acknowledged
+	states  []storage.State // the states that the store has acknowledged
 	strange error
 }
 
@@ -47,14 +47,14 @@ func startWriters(t *testing.T, s *Store) *writers {
 	return w
 }
 
-// end stops the writers, and checks that everything acknowledged is there.
+// stopAndVerify stops the writers, and checks that the store has all acknowledged writes.
 func (w *writers) end() {
 	w.t.Helper()
 	w.stop()
 	w.all.Wait()
 	require.NoError(w.t, w.strange)
 	require.NotEmpty(w.t, w.states)
-	// The library opens no new connection for a second after many were refused.
+	// After many refused connections, the Redis library opens no new connection for a second.
 	require.Eventually(w.t, func() bool {
 		_, err := w.s.Load(w.t.Context(), w.states[0].XID)
 		return !errors.Is(err, storage.ErrUnavailable)
@@ -74,7 +74,7 @@ func (w *writers) end() {
 	w.t.Logf("%d transactions were acknowledged in %d steps, %d steps failed", len(w.states), w.applied.Load(), w.failed.Load())
 }
 
-// more waits until as many more steps were acknowledged.
+// awaitWrites waits until n more Batches have been acknowledged.
 func (w *writers) more(n int64) {
 	w.t.Helper()
 	before := w.applied.Load()
@@ -90,8 +90,8 @@ func (w *writers) write(ctx context.Context, writer int64) {
 		for i := range int64(3) {
 			if err := w.s.Apply(context.Background(), b); err != nil {
 				w.failed.Add(1)
-				// What was decided before Redis became another process has moved: a
-				// coordinator decides it anew.
+				// A Batch that was computed before Redis restarted or failed over gets ErrMoved. A coordinator would
+				// compute it again.
 				if !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrUnknown) && !errors.Is(err, storage.ErrMoved) {
 					w.mu.Lock()
 					w.strange = err
@@ -113,8 +113,8 @@ func (w *writers) write(ctx context.Context, writer int64) {
 	}
 }
 
-// A Redis that is killed under load loses nothing that was acknowledged, if it syncs
-// every write, and the store goes on by itself when it is back.
+// If Redis syncs every write, killing it under load loses no acknowledged write. The store resumes by itself when Redis
+// is back.
 func TestRedisIsKilled(t *testing.T) {
 	server := testenv.Redis(t, "--appendfsync", "always")
 	s := open(t, Config{Address: server.Addr(), Lease: lease})
@@ -128,18 +128,18 @@ func TestRedisIsKilled(t *testing.T) {
 	w.end()
 }
 
-// A Redis that came back with an old snapshot names the process that had the worker id before. Nobody has the id now, so the node goes on;
-// but not if another process has taken its place.
+// A Redis that restarts from an old snapshot names an earlier process as the holder of the worker id. The node
+// continues, because no other node has the id now. But it must stop if another process has replaced it.
 func TestARedisThatRemembersAnEarlierNode(t *testing.T) {
 	server := testenv.Redis(t, "--appendonly", "no")
-	cfg := Config{Address: server.Addr(), Node: "10.0.0.1:8091", Lease: time.Hour} // which nobody renews meanwhile
+	cfg := Config{Address: server.Addr(), Node: "10.0.0.1:8091", Lease: time.Hour} // so long that no renewal happens during the test
 	require.NoError(t, open(t, cfg).Close())
 	server.Do(t, "SAVE")
 	s := open(t, cfg)
 	comesBack := func() {
 		server.Kill()
 		server.Restart()
-		require.Eventually(t, func() bool { // its connections break one after the other
+		require.Eventually(t, func() bool { // the pooled connections fail one after another
 			return s.server.client.Load().Ping(t.Context()).Err() == nil
 		}, patience, time.Millisecond)
 	}
@@ -152,8 +152,7 @@ func TestARedisThatRemembersAnEarlierNode(t *testing.T) {
 	require.ErrorIs(t, s.node.Renew(t.Context()), ErrLeaseLost)
 }
 
-// Connections that break while Batches are under way are nobody's concern: each Batch is
-// sent again and applied once.
+// Callers do not notice connections that break while Batches are in flight. Each Batch is resent, and applied once.
 func TestConnectionsBreak(t *testing.T) {
 	s, server := onOne(t)
 	w := startWriters(t, s)
@@ -166,8 +165,8 @@ func TestConnectionsBreak(t *testing.T) {
 	require.Zero(t, w.failed.Load())
 }
 
-// Who reads hardly notices either: that all connections break at once, as when a proxy is
-// started again, is one failure and not one for each of them.
+// Reads rarely fail either. When all connections break at once, for example because a proxy restarts, that counts as
+// one failure and not as one for each connection.
 func TestConnectionsBreakWhileReading(t *testing.T) {
 	s, server := onOne(t)
 	state := begin(t, s, 100, "t:1")
@@ -199,8 +198,8 @@ func TestConnectionsBreakWhileReading(t *testing.T) {
 	require.Less(t, failed.Load(), read.Load()/50, "of %d; a connection may break while it comes about, again and again", read.Load())
 }
 
-// The sentinels make the replica the primary: the store finds it, and what was
-// acknowledged is there. Of two replicas they might choose the one that had not answered.
+// When the sentinels promote the replica, the store finds the new primary, which has all acknowledged writes. The test
+// uses only one replica: with two, the sentinels might promote the replica that had not confirmed a write.
 func TestFailOver(t *testing.T) {
 	primary := testenv.Redis(t)
 	replica := testenv.RedisReplica(t, primary)
@@ -216,8 +215,8 @@ func TestFailOver(t *testing.T) {
 	primary.Kill()
 	sentinel.Do(t, "SENTINEL SET main down-after-milliseconds 500")
 	sentinel.Await(t, "INFO sentinel", "address="+replica.Addr())
-	sentinel.Do(t, "SENTINEL SET main down-after-milliseconds 60000") // a busy machine is no reason for another fail-over
-	testenv.RedisReplica(t, replica)                                  // nothing is acknowledged without one
+	sentinel.Do(t, "SENTINEL SET main down-after-milliseconds 60000") // a busy machine must not trigger another failover
+	testenv.RedisReplica(t, replica)                                  // no write is acknowledged without a replica
 	w.more(200)
 	w.stop()
 	w.all.Wait()
@@ -232,7 +231,7 @@ func TestFailOver(t *testing.T) {
 	require.NoError(t, s.Err(), "the node goes on although its lease ended meanwhile")
 }
 
-// All keys of a store in a cluster are in one shard. When that moves, the store follows.
+// In a cluster, all keys of a store are in one slot. When that slot moves to another shard, the store follows it.
 func TestTheShardMoves(t *testing.T) {
 	servers := testenv.RedisCluster(t, 3)
 	s := open(t, Config{Mode: Cluster, Nodes: []string{servers[0].Addr()}, HashTag: "shop"})
@@ -251,13 +250,13 @@ func TestTheShardMoves(t *testing.T) {
 	to := (was + 1) % len(servers)
 	slot := strings.Trim(servers[0].Do(t, "CLUSTER KEYSLOT {shop}x"), ":\r\n")
 	id := servers[to].Do(t, "CLUSTER MYID")
-	servers[was].Do(t, "FLUSHALL") // this is about the way there, not about the data
+	servers[was].Do(t, "FLUSHALL") // the test checks only that the store finds the new shard, so the data can go
 	for _, server := range servers {
 		server.Do(t, fmt.Sprintf("CLUSTER SETSLOT %s NODE %s", slot, id))
 	}
 	require.Eventually(t, func() bool {
 		if err := s.Apply(t.Context(), begun(300)); err != nil {
-			require.ErrorIs(t, err, storage.ErrUnavailable) // until it has a lease there
+			require.ErrorIs(t, err, storage.ErrUnavailable) // until the node has a lease on the new shard
 			return false
 		}
 		return true
@@ -265,8 +264,8 @@ func TestTheShardMoves(t *testing.T) {
 	require.Equal(t, to, has())
 }
 
-// While a cluster moves the slot of the store key by key nothing is written, above all no
-// half of a step; then all goes on where the keys are.
+// While a cluster migrates the store's slot key by key, nothing is written, and in particular no partial Batch.
+// Afterwards, the store continues on the new shard.
 func TestTheSlotMovesKeyByKey(t *testing.T) {
 	t.Parallel()
 	testenv.Together(t, map[string]func(*testing.T){
@@ -276,7 +275,7 @@ func TestTheSlotMovesKeyByKey(t *testing.T) {
 }
 
 func slotMoves(t *testing.T, servers []*testenv.RedisServer) {
-	s := open(t, Config{Mode: Cluster, Nodes: []string{servers[0].Addr()}, HashTag: "shop", Timeout: 5 * time.Second}) // which the refusal takes
+	s := open(t, Config{Mode: Cluster, Nodes: []string{servers[0].Addr()}, HashTag: "shop", Timeout: 5 * time.Second}) // the refusal below takes this long
 	state := begin(t, s, 100, "t:1")
 	from := s.server.client.Load()
 	slot, err := from.ClusterKeySlot(t.Context(), s.keys.live()).Result()
@@ -294,7 +293,7 @@ func slotMoves(t *testing.T, servers []*testenv.RedisServer) {
 	do("CLUSTER", "SETSLOT", slot, "MIGRATING", toID)
 
 	do("MIGRATE", host, port, s.keys.row(storage.NewRowKey("db", "t", "1")), 0, 60_000)
-	err = s.Apply(t.Context(), decided(state)) // it would change the transaction before it comes to the row
+	err = s.Apply(t.Context(), decided(state)) // this Batch must not be applied in part, although only its row has moved
 	require.ErrorIs(t, err, storage.ErrUnavailable)
 	require.ErrorContains(t, err, "is moving the store's slot")
 
@@ -311,8 +310,8 @@ func slotMoves(t *testing.T, servers []*testenv.RedisServer) {
 	require.Equal(t, to.Addr(), s.server.client.Load().Options().Addr)
 }
 
-// Redis has a connection wait for its own writes only, from 7.2 on. What another one had written before it broke is waited for as well,
-// when it is sent again.
+// From Redis 7.2 on, WAIT covers only the writes of its own connection. A resent Batch must still wait for the
+// replicas, even if a broken connection has already written it.
 func TestWhatIsSentAgainWaitsForReplicas(t *testing.T) {
 	server := testenv.Redis(t)
 	s := open(t, Config{Address: server.Addr(), WaitReplicas: 1, WaitTimeout: 200 * time.Millisecond})

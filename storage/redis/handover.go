@@ -92,6 +92,7 @@ func (s *Store) handOver() error {
 	return err
 }
 
+// removeLists deletes Seata's lists. more is always false, and exists only so that whileLast can call this method.
 func (s *Store) removeLists(ctx context.Context) (more bool, err error) {
 	return false, s.server.client.Load().Unlink(ctx, s.keys.seataLists()...).Err()
 }
@@ -136,7 +137,7 @@ func (s *Store) takeUpList(ctx context.Context, list string) (found int, err err
 		if err != nil {
 			return found, err
 		}
-		page, _ := reply.([]any)
+		page, _ := reply.([]any) // the length of the list's page, and then the XIDs to adopt
 		if len(page) == 0 {
 			return found, fmt.Errorf("%w: foreign.lua answered with %T", ErrDamaged, reply)
 		}

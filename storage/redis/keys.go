@@ -49,8 +49,8 @@ func (k keys) workers() string { return k.prefix + "QIAO_WORKERS" }
 func (k keys) leases() string          { return k.prefix + "QIAO_LEASE_" }
 func (k keys) lease(worker int) string { return k.leases() + strconv.Itoa(worker) }
 
-// ends names the hash that maps worker ids to the expiry times of their leases, in Unix milliseconds. It is used when
-// the lease keys have no TTL (see node.lasting).
+// leaseExpiries names the hash that maps worker ids to the expiry times of their leases, in Unix milliseconds. It is
+// used when the lease keys have no TTL (see node.leaseWithoutTTL).
 func (k keys) ends() string { return k.prefix + "QIAO_LEASE_ENDS" }
 
 // confirmed names a dummy key that is written before a WAIT, to check that the replicas have all earlier writes.

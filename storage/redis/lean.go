@@ -94,7 +94,7 @@ func (n planner) handOver(r *record) *plan {
 	listed.lean = false
 	listed.listed = len(r.Branches)
 	p := n.start(r, &listed, r.XID, expected{mark: r.mark, branches: r.listed})
-	p.words.number(0)
+	p.words.number(0) // no rows have to be free
 	p.expand(&listed, r.Global.BeganAt)
 	return p
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// What another store has can be put into this one as it is: live transactions with their
-// revision and locks, finished ones with their outcome, and notes.
+// The content of another store can be copied into this store unchanged: live transactions with their revisions and
+// locks, the outcomes of finished transactions, and notes.
 func TestContentThatIsMoved(t *testing.T) {
 	from, _ := onOne(t)
 	to, _ := onOne(t)

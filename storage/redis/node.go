@@ -26,11 +26,11 @@ var ErrLeaseLost = shared.ErrLeaseLost
 type node struct {
 	*shared.Node
 	s *Store
-	// token is a random string that identifies this node as the holder of its lease. short is a prefix of token, used
-	// in the marks of transactions (see record.mark).
+	// token is a random string that identifies this node as the holder of its lease. shortToken is a prefix of token,
+	// used in the marks of transactions (see record.mark).
 	token, short string
-	// lasting is "1" if Redis may evict keys that have a TTL. The lease is then stored without a TTL, and its expiry
-	// time is in keys.ends.
+	// leaseWithoutTTL is "1" if Redis may evict keys that have a TTL. The lease is then stored without a TTL, and its
+	// expiry time is in keys.leaseExpiries.
 	lasting string
 
 	mu sync.Mutex
@@ -83,7 +83,8 @@ const (
 	leaseLast    = 3
 )
 
-// lease runs an operation of lease.lua for a worker id: "take", "keep", "leave" or "part".
+// runLeaseScript runs an operation of lease.lua for a worker id: "take" acquires the lease, "keep" renews it, "leave"
+// releases it, and "part" releases it unless this is the last node.
 func (n *node) lease(ctx context.Context, what string, worker int) (answer int64, err error) {
 	n.mu.Lock()
 	latest := n.latest
@@ -113,7 +114,7 @@ func latestText(latest int64) string {
 	return strconv.FormatInt(latest, 10)
 }
 
-// used records the sequence numbers of the new ids in b (see node.latest).
+// recordIDs records the sequence numbers of the new ids in b (see node.latestSequence).
 func (n *node) used(next *record, b *storage.Batch) {
 	latest := int64(0)
 	if b.Revision == 0 {
@@ -210,7 +211,7 @@ func (n *node) leave() error {
 // nodes stop at the same moment, exactly one of them is the last.
 func (n *node) leaveUnlessLast() (last bool, err error) { return n.giveBack("part") }
 
-// giveBack runs the operation of lease.lua that how names, "leave" or "part".
+// release runs an operation of lease.lua that releases the worker id, "leave" or "part".
 func (n *node) giveBack(how string) (last bool, err error) {
 	if n.Err() != nil {
 		return false, nil // the worker id belongs to another node

@@ -41,14 +41,14 @@ func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error 
 	if err != nil {
 		return err
 	}
-	return s.writeNote(ctx, n.Kind, append(args, "", "", old))
+	return s.writeNote(ctx, n.Kind, append(args, "", "", old)) // note.lua expects the old value as its eighth argument
 }
 
 // writeNote runs note.lua.
 func (s *Store) writeNote(ctx context.Context, kind string, args []string) error {
 	reply, err := s.write(ctx, noteScript, s.keys.notes(), args...)
 	switch {
-	case err != nil:
+	case err != nil: // wrapped below
 	case reply == int64(answerFenced):
 		err = s.fenced()
 	case reply == int64(answerMoved):
@@ -93,7 +93,7 @@ func (s *Store) noteArgs(n storage.Note) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	args[2] = strings.TrimSuffix(args[2], g.Cluster)
+	args[2] = strings.TrimSuffix(args[2], g.Cluster) // for a group, note.lua appends the cluster to the field name itself
 	return append(args, s.keys.namespaces()+g.Namespace, g.Name, g.Cluster), nil
 }
 
@@ -141,7 +141,7 @@ func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 		if err != nil {
 			return nil, err
 		}
-		page, _ := reply.([]any)
+		page, _ := reply.([]any) // the next cursor, and then pairs of a key and its hash
 		if len(page)%2 == 0 {
 			return nil, fmt.Errorf("%w: groups.lua answered with %T", ErrDamaged, reply)
 		}

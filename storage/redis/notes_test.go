@@ -29,8 +29,8 @@ func groupsOf(t *testing.T, s *Store) (list []string) {
 	return list
 }
 
-// Groups are where Seata keeps them, whoever wrote them; what Seata has no room for, a
-// second cluster of a group, is not lost.
+// Transaction groups are stored under Seata's keys, whether Qiao or Java has written them. Seata's keys have no room
+// for a group's second cluster, but that cluster must not be lost.
 func TestGroupsAreWhereSeataKeepsThem(t *testing.T) {
 	for name, cfg := range map[string]Config{"single": {}, "cluster": {Mode: Cluster, HashTag: `q[a-z]*\?`}} {
 		t.Run(name, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestGroupsAreWhereSeataKeepsThem(t *testing.T) {
 			require.Equal(t, map[string]string{"orders": "east"}, seata("public"), "what is another cluster's stays")
 
 			_, err := client.Pipelined(t.Context(), func(pipe goredis.Pipeliner) error {
-				for i := range 5000 { // so that there is more than one page to walk
+				for i := range 5000 { // so that the scan needs more than one page
 					pipe.HSet(t.Context(), fmt.Sprint(s.keys.prefix, "other:", i), "orders", "x")
 				}
 				return nil
@@ -83,7 +83,7 @@ func TestGroupsAreWhereSeataKeepsThem(t *testing.T) {
 	}
 }
 
-// A note is written by a node with its lease only, and only if it is one.
+// The store refuses invalid notes, and any note from a node that has lost its lease.
 func TestNotesThatAreRefused(t *testing.T) {
 	s, server := onOne(t)
 	n := storage.Note{Kind: storage.NoteMove, Key: "dir:/old", Value: "begun"}
@@ -115,13 +115,13 @@ func TestAMissingRightDoesNotPass(t *testing.T) {
 	require.NoError(t, s.Apply(t.Context(), b))
 }
 
-// A note that too few replicas have is not told to be there.
+// Writing a note is not reported as a success if too few replicas have it.
 func TestNotesWaitForReplicas(t *testing.T) {
 	s := open(t, Config{Address: testenv.Redis(t).Addr(), WaitReplicas: 1, WaitTimeout: time.Millisecond})
 	require.ErrorIs(t, s.PutNote(t.Context(), storage.Group{Name: "orders"}.Note()), storage.ErrUnknown)
 }
 
-// The other coordinators are told, not this one.
+// Others lists the other coordinators, but not the calling node.
 func TestOthers(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr(), Node: "one:1"}
 	one := open(t, cfg)
@@ -139,7 +139,7 @@ func TestOthers(t *testing.T) {
 	require.Empty(t, others)
 }
 
-// Each finished transaction is listed once, although many expire at one moment.
+// Each finished transaction is listed once, even if many tombstones have the same expiry time.
 func TestManyTombstones(t *testing.T) {
 	s, _ := onOne(t)
 	want := make(map[int64]storage.Tombstone)

@@ -48,8 +48,8 @@ type planner struct {
 	lease, token string // the key of this node's lease, and its token
 }
 
-// plan returns the plan that applies b to the transaction whose current record is before. batch is a unique token for
-// this Batch (see Store.batchToken).
+// plan returns the plan that applies b to the transaction whose current record is before. token is unique to this Batch
+// (see Store.batchToken).
 func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, error) {
 	if err := shared.CheckBegin(b); err != nil {
 		return nil, err
@@ -62,11 +62,13 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 	if err != nil {
 		return nil, err
 	}
+
 	after := before.successor(b, next, batch)
 	if len(wanted) > 0 && len(after.held) > maxRows {
 		// Only a Batch that takes locks is limited, because releasing locks must always be possible.
 		return nil, fmt.Errorf("%s: %w", b.XID, ErrTooManyRows)
 	}
+
 	tombstone := ""
 	if b.Finish != nil {
 		tombstone = strconv.FormatInt(tombstoneScore(b.Finish), 10)
@@ -78,6 +80,7 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 	for _, row := range wanted {
 		p.words.add(p.rows(), string(row))
 	}
+
 	p.takeIdempotencyKey(b)
 	if after.Finished() {
 		p.finish(before, after, b)
@@ -246,6 +249,7 @@ func (p *plan) changeBranches(before, after *record, b *storage.Batch, now strin
 		p.changeBranch(before, after, b.Change[i].ID, now)
 	}
 	if b.UnlockAll || len(b.Unlock) > 0 {
+		// A branch without rows records in its own hash whether it is locked (see lockedField).
 		for i := range before.Branches {
 			if was := &before.Branches[i]; was.Locked && was.LockKey == "" {
 				p.changeBranch(before, after, was.ID, now)
@@ -274,6 +278,7 @@ func (p *plan) changeBranch(before, after *record, id int64, now string) {
 	}
 }
 
+// branchChanges returns the names and values of the changed fields of a branch's hash.
 func branchChanges(was, is *storage.Branch, now string) []string {
 	var fields []string
 	if was.Status != is.Status {
@@ -375,6 +380,7 @@ func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []
 			p.do("HSET", p.locks(after.XID), strconv.FormatInt(is.ID, 10), p.listOf(is))
 		}
 	}
+
 	var gone []string
 	rest := after.Branches // in the same order as before.Branches
 	for i := range before.Branches {
@@ -388,8 +394,9 @@ func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []
 			gone = append(gone, strconv.FormatInt(was.ID, 10))
 		}
 	}
+
 	switch {
-	case len(gone) == 0:
+	case len(gone) == 0: // nothing to delete
 	case len(after.held) == 0:
 		freed = append(freed, p.locks(after.XID))
 	default:
@@ -436,6 +443,7 @@ func (p *plan) finish(before, after *record, b *storage.Batch) {
 		}
 	}
 	p.do("ZADD", p.tombstones(), p.tombstone, strconv.FormatInt(after.Global.ID, 10))
+
 	ids := []int64{after.Global.ID}
 	for i := range before.Branches {
 		ids = append(ids, before.Branches[i].ID)
@@ -459,6 +467,7 @@ func (p *plan) leave(ids ...int64) {
 	}
 }
 
+// usedID adds the command that raises the highest known sequence number of id's worker.
 func (p *plan) usedID(id int64) {
 	p.do("ZADD", p.ids(), "GT", strconv.FormatInt(sequenceOf(id), 10), strconv.FormatInt(id>>storage.SequenceBits, 10))
 }
@@ -476,10 +485,10 @@ func (n planner) adopt(r *record, batch string) *plan {
 	after.mark = newMark(&after.State, batch)
 	mark := r.mark
 	if mark == "" {
-		mark = "-"
+		mark = "-" // apply.lua's value for an existing transaction without a mark
 	}
 	p := n.start(r, &after, r.XID, expected{mark: mark, branches: r.listed})
-	p.words.number(0)
+	p.words.number(0) // no rows have to be free
 	after.lean = false
 	after.listed = len(r.Branches)
 	if r.lean {

@@ -40,7 +40,7 @@ func TestWhichReplicasMustHaveAWrite(t *testing.T) {
 	require.ErrorIs(t, replaced.check(primary, offset, replication{acknowledged: map[string]int64{"a:1": 100}}), errReplaced)
 }
 
-// This takes the steps of a fail-over one at a time. test/topologies/stores has whole fail-overs under load.
+// This test performs the steps of a failover one at a time. test/topologies/stores tests whole failovers under load.
 func TestWaitAllReplicas(t *testing.T) {
 	t.Parallel()
 	primary := testenv.Redis(t)
@@ -48,7 +48,7 @@ func TestWaitAllReplicas(t *testing.T) {
 	other := testenv.RedisReplica(t, primary)
 	sentinels := testenv.RedisSentinels(t, primary, 2)
 	for _, sentinel := range sentinels {
-		sentinel.Do(t, "SENTINEL SET main quorum 4") // a busy machine is no reason for a fail-over
+		sentinel.Do(t, "SENTINEL SET main quorum 4") // a busy machine must not trigger a failover
 	}
 	cfg := Config{
 		Mode: Sentinel, MasterName: "main", Sentinels: testenv.RedisAddresses(sentinels), WaitAllReplicas: true, WaitTimeout: 200 * time.Millisecond,
@@ -68,7 +68,8 @@ func TestWaitAllReplicas(t *testing.T) {
 		require.ErrorContains(t, err, "no majority of the 3 sentinels")
 	}
 
-	// The sentinels' first step. The old primary still accepts writes, and the other replica confirms them.
+	// The first step of a failover promotes a replica. The old primary still accepts writes, and the other replica
+	// confirms them.
 	promoted.Do(t, "REPLICAOF NO ONE")
 	err := write()
 	require.ErrorIs(t, err, storage.ErrUnknown)
@@ -76,7 +77,8 @@ func TestWaitAllReplicas(t *testing.T) {
 	_, err = s.Load(t.Context(), begun(id).XID)
 	require.ErrorIs(t, err, storage.ErrUnknown)
 
-	// One sentinel that misses a replica may be cut off from the others, and two are a majority.
+	// It is not enough that one sentinel reports a replica as down, because that sentinel may be cut off. Two sentinels
+	// are a majority.
 	promoted.Kill()
 	sentinels[0].Do(t, "SENTINEL SET main down-after-milliseconds 2000")
 	sentinels[2].Kill()
@@ -89,7 +91,7 @@ func TestWaitAllReplicas(t *testing.T) {
 	require.Eventually(t, writes, patience, time.Millisecond)
 	require.Equal(t, ":1\r\n", other.Do(t, "EXISTS "+s.keys.global(id)))
 
-	// The earlier reports do not count: the missing replica may have returned.
+	// The sentinels' earlier reports do not count, because the missing replica may have returned.
 	sentinels[1].Kill()
 	require.ErrorContains(t, write(), "no majority")
 }

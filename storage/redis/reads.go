@@ -34,12 +34,12 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	return storage.State{}, nil
 }
 
-// confirm waits until enough replicas have the data that was just read. It does nothing unless writes wait for
-// replicas, too. source is the primary as it was before the read, and attempted describes the read for error messages.
+// confirmRead waits until enough replicas have the data that was just read. It does nothing unless writes wait for
+// replicas, too. source is the primary as it was before the read, and operation describes the read for error messages.
 //
 // Without this wait, a caller could act on data that a failover then loses. For example, a client may repeat a request
 // whose write reached too few replicas, and the reply then follows from the read alone. Likewise, a client that finds a
-// row unlocked goes on to read that row.
+// row unlocked relies on that result when it reads the row.
 func (s *Store) confirm(ctx context.Context, source primary, attempted string) error {
 	if !s.cfg.waitsForReplicas() {
 		return nil
@@ -310,7 +310,7 @@ func (s *Store) readPage(ctx context.Context, members []string) ([]*record, erro
 		}
 		_, err := pipe.Exec(ctx)
 		if err == nil || errors.Is(wrongType("", err), storage.ErrDamaged) {
-			break
+			break // a key of the wrong type affects only its own transaction, and is handled below
 		}
 		if tries == maxTries || classifyError(err) != forgotten {
 			return nil, err
@@ -319,6 +319,7 @@ func (s *Store) readPage(ctx context.Context, members []string) ([]*record, erro
 			return nil, err
 		}
 	}
+
 	records := make([]*record, len(members))
 	for i, cmd := range cmds {
 		id, _ := strconv.ParseInt(members[i], 10, 64)
@@ -418,6 +419,6 @@ func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error
 // bothCounts splits the counter keys.counts into its two numbers. They can be slightly too high or too low if a
 // connection broke during an update.
 func bothCounts(n int64) (branches, locks int64) {
-	locks = int64(int32(n))
+	locks = int64(int32(n)) // the low half is signed, so a negative count does not turn into billions
 	return max(0, (n-locks)>>32), max(0, locks)
 }

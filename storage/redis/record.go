@@ -27,8 +27,8 @@ type record struct {
 	// held maps each row that the transaction has locked to the first of its branches that lists the row. The map is
 	// immutable, so records can share it.
 	held map[storage.RowKey]int64
-	// ghosts lists the keys that are in Seata's list of branches but have no hash. They occur because Java deletes the
-	// hash and the list entry in two steps.
+	// danglingBranchKeys lists the keys that are in Seata's list of branches but have no hash. They occur because Java
+	// deletes the hash and the list entry in two steps.
 	ghosts []string
 	// damage is the reason why the transaction cannot be decoded, or nil. If it is set, the other fields are
 	// meaningless.
@@ -110,6 +110,7 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 			return nil, fmt.Errorf("field qiao_mark of %s is %.40q: delete the field", key, r.mark)
 		}
 	}
+
 	for _, values := range branches {
 		if ghost := values["qiao_ghost"]; ghost != "" {
 			r.ghosts = append(r.ghosts, ghost)
@@ -129,6 +130,8 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 	return r, nil
 }
 
+// decodeBranch decodes the hash of a branch. locks maps each branch id to the branch's list of locked rows. created is
+// the value of gmtCreate.
 func decodeBranch(k keys, values, locks map[string]string) (b storage.Branch, created int64, err error) {
 	f := &fields{key: k.branchNamed(values["branchId"]), values: values}
 	created = f.number("gmtCreate", 64)
@@ -262,13 +265,14 @@ func (r *record) successor(b *storage.Batch, next *storage.State, token string) 
 	return n
 }
 
-// heldAfter returns the value of held after b. For a transaction with many branches, it parses only the lock keys of
-// the branches that b may affect.
+// lockedRowsAfter returns the value of lockedRows after b. For a transaction with many branches, it parses only the
+// lock keys of the branches that b may affect.
 func (r *record) heldAfter(b *storage.Batch, next *storage.State) map[storage.RowKey]int64 {
 	n := shared.Untouched(&r.State, b)
 	if n <= maxLean || len(r.held) == 0 {
 		return shared.Held(next, shared.Itself)
 	}
+	// Remove the rows of the branches that b may affect, and then add the rows that these branches hold after b.
 	held := maps.Clone(r.held)
 	for row, branch := range shared.HeldFrom(&r.State, n, shared.Itself) {
 		if held[row] == branch {

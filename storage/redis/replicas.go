@@ -15,9 +15,9 @@ import (
 // waitsForReplicas reports whether a write counts only once replicas have it.
 func (cfg *Config) waitsForReplicas() bool { return cfg.WaitReplicas > 0 || cfg.WaitAllReplicas }
 
-// awaitReplicas appends a wait for replicas to a pipeline of c, if the configuration requires it. Call enough after the
-// pipeline has been sent. It returns nil if enough replicas have the pipeline's writes. For resent Batches, that
-// includes the writes of the earlier attempt.
+// awaitReplicas appends a wait for replicas to a pipeline of c, if the configuration requires it. Call checkReplicas
+// after the pipeline has been sent. It returns nil if enough replicas have the pipeline's writes. For resent Batches,
+// that includes the writes of the earlier attempt.
 func (s *Store) awaitReplicas(ctx context.Context, c *goredis.Client, pipe goredis.Pipeliner) (enough func() error) {
 	if !s.cfg.waitsForReplicas() {
 		return func() error { return nil }

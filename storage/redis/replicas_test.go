@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A Batch that too few replicas have is never a success, although it is written.
+// A Batch is never reported as a success if too few replicas have it, although the primary has written it.
 func TestTooFewReplicas(t *testing.T) {
 	primary := testenv.Redis(t)
 	s := open(t, Config{Address: primary.Addr(), WaitReplicas: 1, WaitTimeout: 200 * time.Millisecond})
@@ -36,7 +36,7 @@ func TestTooFewReplicas(t *testing.T) {
 	require.NoError(t, patient.Apply(t.Context(), finished(state)))
 }
 
-// Without any traffic, Ready tells whether the replicas confirm writes.
+// Ready reports whether the replicas confirm writes, even while there is no traffic.
 func TestReadyFollowsTheReplicas(t *testing.T) {
 	t.Parallel()
 	primary := testenv.Redis(t)
@@ -49,7 +49,8 @@ func TestReadyFollowsTheReplicas(t *testing.T) {
 	require.Eventually(t, func() bool { return s.Ready() == nil }, patience, 10*time.Millisecond)
 }
 
-// The replicas of another primary say nothing of what was read from this one.
+// After a failover, a confirmation from the new primary's replicas does not cover data that was read from the old
+// primary.
 func TestAFailOverWhileAReadWaitsForReplicas(t *testing.T) {
 	old := testenv.Redis(t)
 	successor := testenv.Redis(t)
@@ -64,10 +65,10 @@ func TestAFailOverWhileAReadWaitsForReplicas(t *testing.T) {
 	}})
 	loaded := make(chan storage.State, 1)
 	go func() {
-		state, _ := s.Load(t.Context(), begun(100).XID) // an error is as right as no transaction
+		state, _ := s.Load(t.Context(), begun(100).XID) // both an error and an empty state are correct
 		loaded <- state
 	}()
-	// The store's test write waits too.
+	// Two clients are blocked: the read, and the store's test write.
 	require.Eventually(t, func() bool { return strings.Contains(old.Do(t, "INFO clients"), "\nblocked_clients:2") }, patience, time.Millisecond)
 	primary.Store(successor.Addr())
 	old.Kill()
@@ -75,8 +76,8 @@ func TestAFailOverWhileAReadWaitsForReplicas(t *testing.T) {
 	require.False(t, state.Exists())
 }
 
-// A pipeline that takes long, here as it waits for a replica, keeps no other from being sent:
-// its connection may be the only thing that is slow.
+// A slow pipeline must not keep other pipelines from being sent, because perhaps only its connection is slow. Here the
+// pipeline is slow because it waits for a replica.
 func TestASlowPipelineIsNotWaitedFor(t *testing.T) {
 	server := testenv.Redis(t)
 	s := open(t, Config{Address: server.Addr(), WaitReplicas: 1})

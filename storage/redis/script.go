@@ -107,7 +107,7 @@ func (s script) call(ctx context.Context, key string, args []string) *goredis.Cm
 }
 
 // applyCommand returns the command that applies the requests in one run of apply.lua. All requests must have the same
-// value of plan.adds.
+// value of plan.addsData.
 func applyCommand(ctx context.Context, requests []*request) *goredis.Cmd {
 	sc := decideScript
 	if requests[0].adds {

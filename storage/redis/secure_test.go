@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A Redis that wants TLS, with a certificate of its clients.
+// The store can connect to a Redis that requires TLS and a client certificate.
 func TestRedisOverTLS(t *testing.T) {
 	t.Parallel()
 	a := testenv.NewAuthority(t)

@@ -121,6 +121,7 @@ func (s *sentinels) awaitMajority(ctx context.Context) ([]sentinelReport, error)
 	return nil, errors.Join(err, errors.Join(failures...))
 }
 
+// ask queries one sentinel for its id, the primary and the replicas.
 func (s *sentinels) ask(ctx context.Context, c *goredis.Client) sentinelReport {
 	id := goredis.NewStringCmd(ctx, "SENTINEL", "MYID")
 	master := goredis.NewMapStringStringCmd(ctx, "SENTINEL", "MASTER", s.masterName)
@@ -138,6 +139,7 @@ func (s *sentinels) ask(ctx context.Context, c *goredis.Client) sentinelReport {
 	return sentinelReport{id: id.Val(), primary: addressIn(master.Val()), sentinels: others + 1, replicas: replicas.Val()}
 }
 
+// newSurvey combines the reports of sentinels that agree on the primary.
 func newSurvey(began time.Time, reports []sentinelReport) *survey {
 	s := &survey{began: began, primary: reports[0].primary, up: make(map[string]bool)}
 	priorities := make(map[string]bool)

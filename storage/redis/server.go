@@ -31,7 +31,8 @@ type server struct {
 	client atomic.Pointer[goredis.Client]
 	// sentinels is nil without Config.WaitAllReplicas.
 	sentinels *sentinels
-	// moving is held while the cluster or the sentinels are asked for the current primary. It also guards old.
+	// relocateMu is held while the cluster or the sentinels are asked for the current primary. It also guards
+	// formerClients.
 	moving sync.Mutex
 	// old holds the clients of former primaries, which are closed with the store.
 	old []*goredis.Client
@@ -146,7 +147,8 @@ type primary struct {
 
 func (s *server) current() primary { return primary{s.client.Load(), s.runID()} }
 
-// noteRun records the run id seen on a new connection. If the id has changed, it logs a warning and calls s.changed.
+// recordRunID records the run id seen on a new connection. If the id has changed, it logs a warning and calls
+// s.onRestart.
 func (s *server) noteRun(run string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -412,6 +414,7 @@ func validAddress(text string) bool {
 	return err == nil && bad == nil && host != ""
 }
 
+// allValid reports whether there is at least one address, and each address is host:port.
 func allValid(addresses []string) bool {
 	return len(addresses) > 0 && !slices.ContainsFunc(addresses, func(a string) bool { return !validAddress(a) })
 }

@@ -126,7 +126,7 @@ type Store struct {
 	damages *shared.Damages // unreadable transactions, by their member in keys.live
 
 	queue *shared.Queue[*request]
-	// writing tracks the writer goroutines, and holding the goroutine that renews the lease.
+	// writing tracks the writer goroutines, and renewing tracks the goroutine that renews the lease.
 	writing sync.WaitGroup
 	holding sync.WaitGroup
 	counted shared.Counts
@@ -170,6 +170,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := s.prepare(ctx); err != nil {
 		return nil, errors.Join(explain(err), s.server.close())
 	}
+
 	for range cfg.Connections {
 		s.writing.Go(func() { s.queue.Serve(s.writeAll) })
 	}
@@ -192,6 +193,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	if err := d.check(); err != nil {
 		return err
 	}
+
 	log := s.cfg.Logger
 	var wait any = s.cfg.WaitReplicas
 	if s.cfg.WaitAllReplicas {
@@ -212,6 +214,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	if s.cfg.Mode == Cluster {
 		log.Info("all keys are in one shard of the cluster, as every step must be atomic: more shards make it no faster", "hash-tag", s.cfg.HashTag)
 	}
+
 	s.node, err = s.join(ctx, d)
 	if err != nil {
 		return err
@@ -221,6 +224,8 @@ func (s *Store) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The counter of branches and locks may be wrong after another coordinator or a crash. Only a sole node corrects
+	// it.
 	if len(s.node.Nodes()) == 1 && (found > 0 || s.node.crashed > 0) {
 		return s.recount(ctx)
 	}

@@ -27,8 +27,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// open gives a store whose configuration does not say otherwise much time: others may have the
-// processors. Tests that wait for a renewal of its lease hurry it.
+// open opens a store. Unless cfg sets them, the timeouts and the lease are long, because the machine may be busy. A
+// test that needs a renewal of the lease calls node.Hurry.
 func open(t *testing.T, cfg Config) *Store {
 	t.Helper()
 	cfg.Lease, cfg.Timeout, cfg.WaitTimeout = cmp.Or(cfg.Lease, time.Minute), cmp.Or(cfg.Timeout, patience), cmp.Or(cfg.WaitTimeout, patience)
@@ -38,13 +38,13 @@ func open(t *testing.T, cfg Config) *Store {
 	return s
 }
 
-// lease is short enough for a test in which Redis is away for longer.
+// shortLease is the lease for tests in which Redis is unavailable for longer than the lease.
 const lease = 5 * time.Second
 
-// patience ends a test that hangs.
+// testTimeout is the time after which a test that hangs fails.
 const patience = time.Minute
 
-// onOne opens a store on a Redis of the test's own, which lives as long as the test.
+// openOnNewRedis starts a Redis server for the duration of the test, and opens a store on it.
 func onOne(t *testing.T) (*Store, *testenv.RedisServer) {
 	t.Helper()
 	server := testenv.Redis(t)
@@ -80,7 +80,7 @@ func load(t *testing.T, s *Store, x string) storage.State {
 	return state
 }
 
-// decided is a Batch that decides to commit.
+// commitBatch returns a Batch that records the decision to commit.
 func decided(s storage.State) *storage.Batch {
 	global := s.Global
 	global.Status = protocol.StatusAsyncCommitting
@@ -91,8 +91,8 @@ func finished(s storage.State) *storage.Batch {
 	return &storage.Batch{XID: s.XID, Revision: s.Revision, Finish: &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 1 << 40}}
 }
 
-// Nodes on one Redis have worker ids of their own, know and see each other, and share
-// what is due; what a dead one had is another's when its lease has ended.
+// Nodes that share a Redis have different worker ids, list each other, and divide the due transactions among them. When
+// the lease of a dead node expires, another node takes over its share.
 func TestNodesShareARedis(t *testing.T) {
 	t.Parallel()
 	server := testenv.Redis(t)
@@ -101,7 +101,7 @@ func TestNodesShareARedis(t *testing.T) {
 	cfg.Node = "two:1"
 	two := open(t, cfg)
 	require.NotEqual(t, one.WorkerID(), two.WorkerID())
-	require.NoError(t, one.node.Look(t.Context())) // sooner than by itself
+	require.NoError(t, one.node.Look(t.Context())) // do not wait for the periodic refresh
 	nodes := []storage.Node{{Worker: 0, Address: "one:1"}, {Worker: 1, Address: "two:1"}}
 	require.Equal(t, nodes, one.Nodes())
 	require.Equal(t, nodes, two.Nodes())
@@ -135,15 +135,16 @@ func TestNodesShareARedis(t *testing.T) {
 	require.Len(t, due(one), len(all))
 }
 
-// kill ends a node without its giving anything back, and then its lease.
+// kill simulates a crash: it stops a node without releasing its worker id, and then deletes its lease.
 func kill(t *testing.T, server *testenv.RedisServer, s *Store) {
 	t.Helper()
-	s.node.End(ErrLeaseLost) // so that it gives back nothing
+	s.node.End(ErrLeaseLost) // so that Close does not release the worker id
 	require.NoError(t, s.Close())
 	server.Do(t, "DEL "+s.keys.lease(s.node.WorkerID()))
 }
 
-// Counts may be wrong by a few once connections have broken. They are never billions.
+// The counter may be slightly too low after connections have broken. A negative count must be reported as 0, not as
+// billions.
 func TestCountsThatAreTooLow(t *testing.T) {
 	s, server := onOne(t)
 	begin(t, s, 100, "t:1")
@@ -154,7 +155,7 @@ func TestCountsThatAreTooLow(t *testing.T) {
 	require.EqualValues(t, 1, stats.Branches)
 }
 
-// Counts that are too high are not shown when nothing is open.
+// A counter that is too high is ignored while there are no open transactions.
 func TestCountsWithoutTransactions(t *testing.T) {
 	s, server := onOne(t)
 	server.Do(t, "INCRBY "+s.keys.counts()+" 3") // locks
@@ -163,11 +164,11 @@ func TestCountsWithoutTransactions(t *testing.T) {
 	require.EqualValues(t, 4, s.Stats().Locks)
 }
 
-// What a node had counted last goes with it when it is killed, so the next one counts anew.
+// A killed node loses its pending updates of the counter, so the next node recounts.
 func TestCountsAfterACrash(t *testing.T) {
 	t.Parallel()
 	server := testenv.Redis(t)
-	cfg := Config{Address: server.Addr(), Node: "10.0.0.1:8091", Lease: time.Hour} // which nobody renews meanwhile
+	cfg := Config{Address: server.Addr(), Node: "10.0.0.1:8091", Lease: time.Hour} // so long that no renewal happens during the test
 	s := open(t, cfg)
 	begin(t, s, 100, "t:1,2")
 	s.pending.Store(0)
@@ -177,8 +178,8 @@ func TestCountsAfterACrash(t *testing.T) {
 	require.EqualValues(t, 2, stats.Locks)
 }
 
-// A node whose worker id is another's writes nothing: Redis refuses it, before the node
-// itself has noticed; then it says so.
+// A node cannot write after another node has taken its worker id. Redis refuses the write even before the node has
+// noticed the loss. The node then reports that it has failed.
 func TestALostLeaseEndsTheNode(t *testing.T) {
 	t.Parallel()
 	s, server := onOne(t)
@@ -197,8 +198,8 @@ func TestALostLeaseEndsTheNode(t *testing.T) {
 	require.Equal(t, state, load(t, s, state.XID), "it may read")
 }
 
-// A lease that ended while nobody took the worker id, or that Redis lost, is taken up
-// again; when another node had the id in between it is not.
+// A node regains a lease that has expired or that Redis has lost, unless another node has held the worker id in
+// between.
 func TestALeaseThatEnded(t *testing.T) {
 	t.Parallel()
 	s, server := onOne(t)
@@ -222,8 +223,8 @@ func TestALeaseThatEnded(t *testing.T) {
 	}
 }
 
-// A node stands still for longer than its lease, and is replaced by one with its address and another worker id. It must not go on
-// beside that one.
+// A node stalls for longer than its lease, and is replaced by a node with the same address and another worker id. The
+// stalled node must not continue beside its replacement.
 func TestANodeThatWasReplaced(t *testing.T) {
 	t.Parallel()
 	server := testenv.Redis(t)
@@ -244,8 +245,8 @@ func TestANodeThatWasReplaced(t *testing.T) {
 	require.Equal(t, []storage.Node{{Worker: next.WorkerID(), Address: "two:1"}}, next.Nodes())
 }
 
-// What another program writes under Seata's keys moves the transaction: a Batch from
-// before is refused, and what follows is decided on what is true.
+// A change that another program makes under Seata's keys counts as a new revision. A Batch that was computed before the
+// change is refused, and later Batches start from the changed state.
 func TestWhatAnotherProgramWritesIsNoticed(t *testing.T) {
 	s, server := onOne(t)
 	state := begin(t, s, 100, "t:1")
@@ -266,14 +267,14 @@ func TestWhatAnotherProgramWritesIsNoticed(t *testing.T) {
 	after := load(t, s, state.XID)
 	require.Len(t, after.Branches, 2)
 	require.Equal(t, protocol.TypeTCC, after.Branch(500).Type)
-	server.Do(t, "DEL SEATA_BRANCH_500") // half of what Java does to remove it
+	server.Do(t, "DEL SEATA_BRANCH_500") // the first of Java's two steps to remove a branch
 	require.Len(t, load(t, s, state.XID).Branches, 1)
 	require.Equal(t, ":1\r\n", server.Do(t, "LLEN SEATA_BRANCHES_"+state.XID))
 	require.NoError(t, s.Apply(t.Context(), finished(load(t, s, state.XID))))
 	require.Equal(t, server.Do(t, "EXISTS QIAO_TOMBSTONES QIAO_IDS QIAO_COUNTS QIAO_WORKERS QIAO_LEASE_0"), server.Do(t, "DBSIZE"), "nothing else is left")
 }
 
-// What a transaction leaves when it ends is a tombstone, in every way it may have gone.
+// A finished transaction leaves only a tombstone, whatever steps it has gone through.
 func TestNothingIsLeftBehind(t *testing.T) {
 	s, server := onOne(t)
 	state := begin(t, s, 100, "t:1,2")
@@ -296,7 +297,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	require.EqualValues(t, 103, last)
 }
 
-// The clock of a server may have been hours ahead, and is put right.
+// Tombstones still expire after a server's clock, which was hours ahead, has been corrected.
 func TestTombstonesExpireAfterAWrongClock(t *testing.T) {
 	s, server := onOne(t)
 	now := time.Now().UnixMilli()
@@ -309,8 +310,8 @@ func TestTombstonesExpireAfterAWrongClock(t *testing.T) {
 	}
 }
 
-// The last node that goes lists the transactions where a Java coordinator looks for
-// them; the first that comes takes the lists away.
+// The last node that stops lists the transactions where a Java coordinator looks for them. The first node that starts
+// deletes these lists.
 func TestTheLastNodeHandsOver(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr()}
 	one, two := open(t, cfg), open(t, cfg)
@@ -354,8 +355,9 @@ func TestTheLastNodeHandsOver(t *testing.T) {
 	require.EqualValues(t, 1, load(t, three, state.XID).Revision, "it was nobody else's meanwhile")
 }
 
-// A Java coordinator writes how a transaction has ended before it removes it. One that died in between, or did not see a
-// late branch, leaves a transaction that is due: what is left of it is ended, and its rows are free.
+// A Java coordinator writes a transaction's final status before it removes the transaction. If it dies in between, or
+// misses a late branch, the transaction remains. Such a transaction must be due, so that it is finished and its rows
+// are released.
 func TestWhatJavaHadEndedIsDue(t *testing.T) {
 	server := testenv.Redis(t)
 	cfg := Config{Address: server.Addr()}
@@ -378,8 +380,8 @@ func TestWhatJavaHadEndedIsDue(t *testing.T) {
 	require.ElementsMatch(t, left, due)
 }
 
-// Redis gives up in the middle of handing one transaction over, as somebody has put something
-// else in the place of a row lock: the others are handed over, and nothing is there twice.
+// The handover of one transaction fails halfway, because the key of a row lock holds a value of another type. The other
+// transactions are still handed over, and no branch is duplicated.
 func TestAnErrorInTheMiddleOfTheHandOver(t *testing.T) {
 	server := testenv.Redis(t)
 	cfg := Config{Address: server.Addr()}
@@ -401,7 +403,7 @@ func TestAnErrorInTheMiddleOfTheHandOver(t *testing.T) {
 	require.Equal(t, ":5\r\n", server.Do(t, "DBSIZE"), "tombstones, ids, counts and the node")
 }
 
-// Of nodes that stop at the same moment one hands over.
+// If several nodes stop at the same moment, exactly one of them performs the handover.
 func TestAllNodesGoAtOnce(t *testing.T) {
 	server := testenv.Redis(t)
 	cfg := Config{Address: server.Addr()}
@@ -420,8 +422,8 @@ func TestAllNodesGoAtOnce(t *testing.T) {
 	}
 }
 
-// A hand-over of many transactions takes a while. A node that starts meanwhile goes on with
-// them as they are, and the one that goes leaves them to it.
+// A handover of many transactions takes a while. If a node starts meanwhile, the stopping node abandons the handover,
+// and the new node continues with the transactions in their current form.
 func TestANodeComesDuringTheHandOver(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr()}
 	one := open(t, cfg)
@@ -449,8 +451,7 @@ func TestANodeComesDuringTheHandOver(t *testing.T) {
 	require.NoError(t, two.Apply(t.Context(), finished(want)))
 }
 
-// A transaction gets Seata's form when it has more branches than a lean one may, and is
-// the same in both.
+// A transaction is converted to Seata's form when it exceeds maxLeanBranches. Its state is the same in both forms.
 func TestATransactionOutgrowsTheLeanForm(t *testing.T) {
 	s, server := onOne(t)
 	state := begin(t, s, 100, "t:0")
@@ -459,7 +460,7 @@ func TestATransactionOutgrowsTheLeanForm(t *testing.T) {
 		want, err := state.Apply(b)
 		require.NoError(t, err)
 		require.NoError(t, s.Apply(t.Context(), b))
-		s.cache.drop(state.XID) // as another node reads it
+		s.cache.drop(state.XID) // read it from Redis, as another node would
 		state = load(t, s, state.XID)
 		require.Equal(t, want, state)
 		require.Equal(t, n < maxLean, server.Do(t, "EXISTS SEATA_BRANCHES_"+state.XID) == ":0\r\n", "%d branches", n+1)
@@ -470,8 +471,8 @@ func TestATransactionOutgrowsTheLeanForm(t *testing.T) {
 	require.Equal(t, ":5\r\n", server.Do(t, "DBSIZE"), "tombstone, id, count and the node")
 }
 
-// An error of Redis in the middle of a Batch concerns that one alone, not those that share
-// its run of the script.
+// A Redis error in the middle of a Batch affects only that Batch, and not the other Batches in the same run of the
+// script.
 func TestAnErrorInTheMiddleOfABatch(t *testing.T) {
 	s, server := onOne(t)
 	server.Do(t, "SET SEATA_ROW_LOCK_db^^^t^^^2 text")
@@ -492,8 +493,8 @@ func TestAnErrorInTheMiddleOfABatch(t *testing.T) {
 	require.EqualValues(t, 2, s.Stats().Locks)
 }
 
-// What is sent again, as its answer was lost, and refused then, was perhaps written the first
-// time. Only a row that is taken says that it was not: those are looked at last.
+// If a Batch is resent after a lost reply and then refused, the first attempt may have been applied. Only a lock
+// conflict proves that it was not, because apply.lua checks the rows last.
 func TestSentAgainAndRefused(t *testing.T) {
 	s, server := onOne(t)
 	state := begin(t, s, 100, "t:1")
@@ -512,13 +513,13 @@ func TestSentAgainAndRefused(t *testing.T) {
 	require.ErrorAs(t, err, &held)
 	require.NotErrorIs(t, err, storage.ErrUnknown)
 
-	server.Do(t, "SET "+s.keys.lease(s.node.WorkerID())+" another") // node's
+	server.Do(t, "SET "+s.keys.lease(s.node.WorkerID())+" another") // another node now holds the lease
 	err = again(decided(state))
 	require.ErrorIs(t, err, storage.ErrUnknown)
 	require.NotErrorIs(t, err, storage.ErrUnavailable, "that says that nothing was written")
 }
 
-// Redis forgets scripts: a Batch brings them back.
+// When Redis has emptied its script cache, the store loads the scripts again.
 func TestScriptsThatRedisForgot(t *testing.T) {
 	s, server := onOne(t)
 	for i := range int64(20) {
@@ -529,7 +530,7 @@ func TestScriptsThatRedisForgot(t *testing.T) {
 	}
 }
 
-// Without memory nothing begins, and everything comes to its end.
+// When Redis is out of memory, no transaction can begin or add a branch, but open transactions can finish.
 func TestWithoutMemory(t *testing.T) {
 	s, server := onOne(t)
 	state := begin(t, s, 100, "t:1")
@@ -547,9 +548,9 @@ func TestWithoutMemory(t *testing.T) {
 	require.Equal(t, ":1\r\n", server.Do(t, "LLEN SEATA_STATUS_1"))
 }
 
-// A policy that drops what has a time to live, as that of managed services does, spares the
-// leases: with its memory full Redis still takes what brings transactions to their end, the
-// nodes know each other, and a dead one is noticed.
+// Managed services use an eviction policy that deletes keys with a TTL. That policy must not evict the leases. With its
+// memory full, Redis still accepts Batches that finish transactions, the nodes still list each other, and a dead node
+// is noticed.
 func TestLeasesAreNotEvicted(t *testing.T) {
 	t.Parallel()
 	server := testenv.Redis(t, "--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru")
@@ -565,15 +566,15 @@ func TestLeasesAreNotEvicted(t *testing.T) {
 	}
 	two.node.End(ErrLeaseLost)
 	require.NoError(t, two.Close())
-	server.Do(t, "CONFIG SET maxmemory 0")                                     // for what the test itself writes
-	server.Do(t, fmt.Sprintf("HSET %s %d 1", one.keys.ends(), two.WorkerID())) // its lease ended long ago
+	server.Do(t, "CONFIG SET maxmemory 0")                                     // allow the test's own write
+	server.Do(t, fmt.Sprintf("HSET %s %d 1", one.keys.ends(), two.WorkerID())) // the second node's lease expired long ago
 	server.Do(t, "CONFIG SET maxmemory 1")
 	require.NoError(t, one.node.Look(t.Context()))
 	require.Len(t, one.Nodes(), 1)
 	require.NoError(t, one.Apply(t.Context(), finished(load(t, one, states[0].XID))))
 }
 
-// While Redis takes no writes nothing is written, and the error says that.
+// While Redis refuses writes, the error is ErrUnavailable, which means that nothing was written.
 func TestARedisThatTakesNoWrites(t *testing.T) {
 	server := testenv.Redis(t)
 	s := open(t, Config{Address: server.Addr()})
@@ -595,8 +596,8 @@ func TestARedisThatTakesNoWrites(t *testing.T) {
 	require.NoError(t, s.Apply(t.Context(), begun(300)))
 }
 
-// A Redis that came back without what it had acknowledged: nothing is decided on what
-// is lost, and the ids that were used are not used again.
+// After Redis restarts without its acknowledged writes, Batches based on the lost state are refused, and ids are not
+// reused.
 func TestARedisThatLostItsData(t *testing.T) {
 	server := testenv.Redis(t, "--appendonly", "no")
 	var log bytes.Buffer
@@ -604,7 +605,7 @@ func TestARedisThatLostItsData(t *testing.T) {
 	state := begin(t, s, 100, "t:1")
 	server.Kill()
 	server.Restart()
-	require.Eventually(t, func() bool { // its connections break one after the other
+	require.Eventually(t, func() bool { // the pooled connections fail one after another
 		return s.server.client.Load().Ping(t.Context()).Err() == nil
 	}, patience, time.Millisecond)
 	require.NoError(t, s.node.Keep(t.Context()))
@@ -622,15 +623,15 @@ func TestARedisThatLostItsData(t *testing.T) {
 	require.Contains(t, log.String(), "the node has renewed it")
 }
 
-// A revision that comes a second time with another content, as after a fail-over that
-// lost the first, is not taken for the first.
+// After a failover has lost a revision, the same revision number can occur again with different content. The store must
+// not confuse the two.
 func TestARevisionOfAnotherHistory(t *testing.T) {
 	s, server := onOne(t)
 	state := begin(t, s, 100, "t:1")
 	server.Do(t, `HSET SEATA_GLOBAL_100 qiao_mark "1 other.1 1 1"`)
 	err := s.Apply(t.Context(), decided(state))
 	require.ErrorIs(t, err, storage.ErrMoved)
-	s.cache.invalidate() // as when Redis is another process
+	s.cache.invalidate() // as after a restart or failover of Redis
 	err = s.Apply(t.Context(), decided(state))
 	require.ErrorIs(t, err, storage.ErrMoved, "decided on what was read before")
 	now := load(t, s, state.XID)
@@ -643,8 +644,8 @@ func TestARevisionOfAnotherHistory(t *testing.T) {
 	require.NoError(t, s.Apply(t.Context(), decided(load(t, s, state.XID))))
 }
 
-// A node whose clock is an hour ahead ends no other's lease and makes nothing due: times
-// come with Batches and questions.
+// A node whose clock is an hour ahead does not end another node's lease, and makes no transaction due. The store takes
+// its times from Batches and from the arguments of queries.
 func TestClocksThatDiffer(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr()}
 	one, two := open(t, cfg), open(t, cfg)
@@ -668,7 +669,8 @@ func TestClocksThatDiffer(t *testing.T) {
 	require.Len(t, one.Nodes(), 2)
 }
 
-// Nor does it forget how another node's transactions have just ended: who asks to commit again would hear that nobody knows the transaction.
+// A node whose clock is ahead must not delete the outcomes of transactions that another node has just finished.
+// Otherwise a client that repeats its commit would be told that the transaction is unknown.
 func TestAFastClockForgetsNoOutcome(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr()}
 	right, fast := open(t, cfg), open(t, cfg)
@@ -683,10 +685,10 @@ func TestAFastClockForgetsNoOutcome(t *testing.T) {
 	require.Equal(t, protocol.StatusCommitted, load(t, right, ended.XID).Outcome)
 }
 
-// long has the largest step that is allowed carried out.
+// long makes TestAStepOfManyRows use the largest Batch that is allowed.
 var long = flag.Bool("long", false, "let Redis carry out a step of as many rows as one may have")
 
-// manyRows is the lock key of so many rows.
+// manyRows returns a lock key with n rows.
 func manyRows(n int) string {
 	var rows strings.Builder
 	for i := range n {
@@ -695,7 +697,7 @@ func manyRows(n int) string {
 	return "t:" + rows.String()[1:]
 }
 
-// A step that would keep Redis from everything else is refused before it is sent.
+// A Batch that would block Redis for too long is refused before it is sent.
 func TestTooManyRows(t *testing.T) {
 	b := begun(100)
 	for rows, want := range map[int]error{maxRows: nil, maxRows + 1: ErrTooManyRows} {
@@ -705,7 +707,7 @@ func TestTooManyRows(t *testing.T) {
 	}
 }
 
-// A transaction that locks its rows in several steps can always end.
+// The limit on rows also applies across several Batches. A transaction that already exceeds it can still finish.
 func TestTooManyRowsInSeveralSteps(t *testing.T) {
 	b := begun(100)
 	b.Add = []storage.Branch{locking(101, manyRows(maxRows))}
@@ -715,14 +717,14 @@ func TestTooManyRowsInSeveralSteps(t *testing.T) {
 	_, err = planner{}.plan(p.next, more, "")
 	require.ErrorIs(t, err, ErrTooManyRows)
 
-	many := *p.next // as earlier versions may have left it
+	many := *p.next // earlier releases may have stored a transaction with too many rows
 	many.Branches = append(many.Branches, locking(102, "other:1"))
 	many.held = shared.Held(&many.State, shared.Itself)
 	_, err = planner{}.plan(&many, finished(many.State), "")
 	require.NoError(t, err)
 }
 
-// A step of more rows than one command of the script takes is one step all the same.
+// A Batch with more rows than fit into one command of the script is still applied as a single Batch.
 func TestAStepOfManyRows(t *testing.T) {
 	rows := 3 * maxWords
 	if *long {
@@ -737,7 +739,8 @@ func TestAStepOfManyRows(t *testing.T) {
 	require.Zero(t, s.Stats().Locks)
 }
 
-// What Redis may lose is said, and what would lose transactions by itself is refused.
+// The store warns about settings with which Redis may lose data in a failure. It refuses settings with which Redis
+// would lose transactions in normal operation.
 func TestDurability(t *testing.T) {
 	for _, test := range []struct {
 		Durability

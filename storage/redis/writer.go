@@ -46,7 +46,7 @@ type request struct {
 // Small pipelines cost both Redis and this process a third more.
 const minParallelPipeline = 16
 
-// limits tells the queue how many requests to put into one pipeline.
+// queueLimits sets how many requests the queue puts into one pipeline.
 var limits = shared.Limits[*request]{
 	Requests: maxPipeline, Size: maxPipelineBytes, Of: func(r *request) int { return len(r.words.buf) }, Beside: minParallelPipeline,
 }
@@ -95,6 +95,7 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 		}
 		clock = max(clock, r.at)
 	}
+
 	all := runs(ctx, requests)
 	for _, one := range all {
 		_ = pipe.Process(ctx, one.cmd) // only queues
@@ -104,6 +105,7 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 	enough := s.awaitReplicas(ctx, client, pipe)
 	execute(ctx, pipe)
 	short := enough()
+
 	applied := false
 	for _, one := range all {
 		for i, r := range one.requests {
@@ -166,8 +168,8 @@ func (r *run) answer(i int) (any, error) {
 	return answerTo(reply, i)
 }
 
-// outcome interprets the reply or error for one request, and updates the cache. It returns either the request's final
-// result, or again as true with the reason to resend it.
+// interpretReply interprets the reply or error for one request, and updates the cache. It returns either the request's
+// final result, or resend as true with the reason.
 func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure, again bool, _ error) {
 	if err != nil {
 		f = classifyError(err)

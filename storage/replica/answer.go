@@ -11,9 +11,9 @@ const callbacksPerWorker = 32
 
 var workerSeed = maphash.MakeSeed()
 
-// answer runs the callbacks of completed proposals until s.answers is closed. It has its own goroutine, so that the
-// Raft loop can write the next entry meanwhile. It uses at most half of the CPUs, and leaves the rest to the loop and
-// to new requests.
+// runCallbacks runs the callbacks of completed proposals until s.completed is closed. It has its own goroutine, so that
+// the Raft loop can write the next entry meanwhile. It uses at most half of the CPUs, and leaves the rest to the loop
+// and to new requests.
 func (s *Store) answer() {
 	most := runtime.GOMAXPROCS(0) / 2
 	for f := range s.answers {
@@ -30,6 +30,7 @@ func (f *Flight) Answer() { f.answerOn(1) }
 // The callbacks of one transaction run in order. The coordinator does not wait for a begin to be written, and it must
 // learn the outcome of that begin before the outcome of the transaction's next Batch.
 func (f *Flight) answerOn(workers int) {
+	// f.results has one result for each part of each request. A request gets the result of its first part.
 	at := 0
 	written := uint64(0)
 	for _, r := range f.requests {
@@ -43,6 +44,7 @@ func (f *Flight) answerOn(workers int) {
 		}
 	}
 	f.machine.batches.Add(written)
+
 	if workers <= 1 {
 		complete(f.requests)
 	} else {

@@ -16,7 +16,7 @@ import (
 
 const undeliverable = "an entry that reaches no follower"
 
-// lossyConn drops the writes that contain undeliverable, and lets heartbeats pass.
+// lossyConn drops each write that contains the text undeliverable. Other writes, such as heartbeats, get through.
 type lossyConn struct{ net.Conn }
 
 func (c lossyConn) Write(p []byte) (int, error) {
@@ -36,7 +36,8 @@ func TestALeaderThatCannotCommitCloses(t *testing.T) {
 		n.start(c.members()...)
 	}
 	eventually(t, "both vote", func() bool { return c[0].get().HasVote() && c[1].get().HasVote() })
-	// A follower that is only a little behind would be handed the leadership, which fails the pending writes, too.
+	// Submit entries until the follower lags too far to take over. Otherwise, stopping the leader would transfer the
+	// leadership, which also fails the pending writes.
 	var pending sync.WaitGroup
 	leader := c.leader(t)
 	for role := leader.get().Role(); role.Last <= role.Applied+replica.NearEnough+10; role = leader.get().Role() {
@@ -45,9 +46,9 @@ func TestALeaderThatCannotCommitCloses(t *testing.T) {
 		pending.Add(1)
 		if leader.get().Submit(b, func(err error) { assert.Error(t, err); pending.Done() }) != nil {
 			pending.Done()
-			break // a stall of the machine has ended the leadership
+			break // the test machine has stalled, which has ended the leadership
 		}
-		time.Sleep(time.Millisecond) // for an entry of its own
+		time.Sleep(time.Millisecond) // so that each Batch gets its own log entry
 	}
 	leader.stop()
 	pending.Wait()

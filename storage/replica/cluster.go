@@ -90,8 +90,8 @@ func (c *Cluster) self() links.Member {
 	return links.Member{Name: c.Self}
 }
 
-// begin bootstraps the log if it is empty and this node is responsible for creating it. A standalone node always is.
-// With Cluster.Recover, begin runs the recovery instead.
+// bootstrapIfNeeded bootstraps the log if it is empty and this node is responsible for creating it. A standalone node
+// always is. With Cluster.Recover, it runs the recovery instead.
 //
 // In a cluster, only the node whose name sorts first creates the log, and only after all other nodes have reported that
 // they have no log. A majority is not enough: nodes with empty directories may have lost a log that the remaining nodes
@@ -148,6 +148,7 @@ type peer Store
 
 var _ links.Node = (*peer)(nil)
 
+// Hello returns this node's handshake: its identity, the features that it supports, and its progress.
 func (p *peer) Hello() links.Hello {
 	id := p.dir.identity()
 	c := p.config.Cluster
@@ -157,10 +158,16 @@ func (p *peer) Hello() links.Hello {
 	}
 }
 
+// Adopt records that this node belongs to the named log.
 func (p *peer) Adopt(log string) error { return p.dir.join(log) }
-func (p *peer) Returned()              { p.returned.Do(func() { close(p.done) }) }
-func (p *peer) Unreachable(id uint64)  { p.inbox.call(func(n *quorum.Node) { n.Unreachable(id) }) }
 
+// Returned is called when the copying node announces that the copy is done: see Store.Returned.
+func (p *peer) Returned() { p.returned.Do(func() { close(p.done) }) }
+
+// Unreachable reports to Raft that the node with the given id cannot be reached.
+func (p *peer) Unreachable(id uint64) { p.inbox.call(func(n *quorum.Node) { n.Unreachable(id) }) }
+
+// Receive passes a Raft message from another node to the Raft loop.
 func (p *peer) Receive(m quorum.Message) {
 	if quorum.FromLeader(m.Type) {
 		p.heard.Store(int64(clock()))
@@ -168,10 +175,12 @@ func (p *peer) Receive(m quorum.Message) {
 	p.inbox.receive(m)
 }
 
+// Sent reports to Raft whether a snapshot that this node has sent has arrived.
 func (p *peer) Sent(to uint64, arrived bool) {
 	p.inbox.call(func(n *quorum.Node) { n.SnapshotSent(to, arrived) })
 }
 
+// Arrive stores and decodes a snapshot from another node.
 func (p *peer) Arrive(m *raftpb.Snapshot, content io.Reader) error {
 	return (*Store)(p).receiveSnapshot(baseOf(m), content)
 }

@@ -24,21 +24,22 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// node is a place for a node of a cluster: an address and a directory.
+// node is one node of a test cluster. Its address and data directory outlive the store, which can be stopped and
+// restarted.
 type node struct {
 	links.Member
 	t         testing.TB
 	dir       string
 	duty      replica.Duty
 	recovers  bool
-	reserve   int64         // 0 is none
-	election  time.Duration // 0 is a second
-	log       io.Writer     // nil is that of the test
+	reserve   int64         // disk space to keep free; 0 means no reserve
+	election  time.Duration // the election timeout; 0 means one second
+	log       io.Writer     // receives log messages; nil means the test's log
 	listener  net.Listener
 	mu        sync.Mutex
-	store     *replica.Store // nil while it is down
+	store     *replica.Store // nil while the node is stopped
 	accepting sync.WaitGroup
-	drops     atomic.Int32 // so many connections are ended unread
+	drops     atomic.Int32 // the number of incoming connections to close without reading them
 	dial      func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
@@ -114,7 +115,7 @@ func (c cluster) members() (all []links.Member) {
 	return all
 }
 
-// leader waits until one of the nodes leads.
+// leader waits until one of the nodes is the leader, and returns that node.
 func (c cluster) leader(t testing.TB) *node {
 	var found *node
 	eventually(t, "a node leads", func() bool {
@@ -136,7 +137,8 @@ func eventually(t testing.TB, what string, holds func() bool) {
 	require.Eventually(t, holds, 5*time.Minute, 5*time.Millisecond, what)
 }
 
-// A leader whose disk does not answer cannot know that another node leads. It says so, and its clients are sent away.
+// A leader that is blocked on its disk cannot find out that another node has been elected. It must report that it
+// hangs, so that its clients are sent to other nodes.
 func TestALeaderWhoseDiskHangs(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
 	old := c.leader(t)
@@ -150,7 +152,8 @@ func TestALeaderWhoseDiskHangs(t *testing.T) {
 	eventually(t, "it goes on", func() bool { return !old.get().Hangs() })
 }
 
-// A leader that has lost the majority waits until that is certain. Its disk has nothing to do with it.
+// A leader that has lost its majority waits for a while before it steps down. Its disk works, so it must not report
+// that it hangs.
 func TestALeaderWithoutAMajorityDoesNotHang(t *testing.T) {
 	c := cluster{newNode(t, "a"), newNode(t, "b")}
 	for _, n := range c {
@@ -163,7 +166,8 @@ func TestALeaderWithoutAMajorityDoesNotHang(t *testing.T) {
 			n.stop()
 		}
 	}
-	// After a stall of the machine it does hang, until its next round. A fault would last until the lead is lost.
+	// If the test machine stalls, Hangs is true until the leader's next round. A bug would keep it true until the
+	// leadership is lost, so count consecutive reports.
 	inARow, longest := 0, 0
 	eventually(t, "it leads no more", func() bool {
 		inARow++
@@ -181,10 +185,11 @@ func apply(t testing.TB, c cluster, id int64) {
 	for i, b := range storetest.Life(id)[:3] {
 		for {
 			err := c.leader(t).get().Apply(t.Context(), b)
-			if err == nil || errors.Is(err, storage.ErrMoved) { // by an earlier attempt
+			if err == nil || errors.Is(err, storage.ErrMoved) { // ErrMoved: an earlier attempt has applied the Batch
 				break
 			}
-			// A leader without disk space that has looked for another one leads on for a while.
+			// ErrFull is possible because a leader with a full disk keeps leading for a while after it has looked for a
+			// successor.
 			if !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrFull) {
 				require.ErrorIs(t, err, storage.ErrUnknown, "batch %d of transaction %d", i, id)
 			}
@@ -192,21 +197,22 @@ func apply(t testing.TB, c cluster, id int64) {
 	}
 }
 
-// slowly writes to a network that takes 400 KiB a second from each connection.
+// slowConn simulates a network that carries 400 KiB per second on each connection.
 type slowly struct{ net.Conn }
 
 func (s slowly) Write(b []byte) (int, error) {
-	time.Sleep(time.Duration(len(b)) * time.Second / (400 << 10)) // as the network does
+	time.Sleep(time.Duration(len(b)) * time.Second / (400 << 10)) // the transmission time
 	return s.Conn.Write(b)
 }
 
-// An entry may take longer than nodes wait for their leader. Each time they would elect another one, which has not got it.
+// Sending an entry may take longer than the election timeout. That must not cause an election: each new leader would
+// lack the entry, so it would never be committed.
 func TestALargeStepOnASlowNetwork(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
 	for _, n := range c {
-		n.election = 3 * time.Second // longer than a busy machine pauses, and less than half of what the entry takes
+		n.election = 3 * time.Second // longer than a busy machine's stalls, and less than half of the entry's transmission time
 		n.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			nc, err := new(net.Dialer).DialContext(ctx, network, address)
 			return slowly{nc}, err
@@ -218,7 +224,7 @@ func TestALargeStepOnASlowNetwork(t *testing.T) {
 	large.Global.Evidence = strings.Repeat("x", 3<<20)
 	eventually(t, "the large step is written", func() bool {
 		err := c.leader(t).get().Apply(t.Context(), large)
-		return err == nil || errors.Is(err, storage.ErrMoved) // by an earlier attempt
+		return err == nil || errors.Is(err, storage.ErrMoved) // ErrMoved: an earlier attempt has applied the Batch
 	})
 }
 
@@ -294,9 +300,10 @@ func TestFromOneNodeToThreeAndBack(t *testing.T) {
 	cluster{last}.votes(t, 1)
 }
 
-// Its clients and its own log know a node under its old address, and so do the configurations of the others.
+// A node restarts at a new address, and the cluster must find it there. Its clients, its own log and the configurations
+// of the other nodes all still have the old address.
 func TestANodeThatHasMovedIsFound(t *testing.T) {
-	c := newCluster(t, "a", "b", "c") // of two, the other one could not lead, and so not tell its log
+	c := newCluster(t, "a", "b", "c") // with only two nodes, the other node could not lead, and so could not log the new address
 	apply(t, c, 1)
 	c[1].stop()
 	moved := newNode(t, "b")
@@ -317,7 +324,7 @@ func TestAnotherNodeLeadsWhenThatIsWanted(t *testing.T) {
 	}
 	eventually(t, "the other one leads", func() bool {
 		leader := c.leader(t)
-		if leader != next { // the wish is for one term, which a busy machine may end
+		if leader != next { // ask again: the request applies to one term, which may end early on a busy machine
 			wish, _ := leader.get().WishLeader(next.Name)
 			_ = leader.get().PutNote(t.Context(), wish)
 		}
@@ -325,22 +332,24 @@ func TestAnotherNodeLeadsWhenThatIsWanted(t *testing.T) {
 	})
 }
 
-// A node that an operator wants to lead, and that is away, does not keep the leader from leaving.
+// An operator has requested a leader that is down. That request must not prevent the current leader from leaving the
+// cluster.
 func TestALeaderLeavesAlthoughAnAbsentOneIsToLead(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
-	c.votes(t, 3) // the log names the members
+	c.votes(t, 3) // also waits until the log records the members
 	first := c.leader(t)
 	others := slices.DeleteFunc(slices.Clone(c), func(n *node) bool { return n == first })
 	others[0].stop()
 	wish, _ := first.get().WishLeader(others[0].Name)
-	if err := first.get().PutNote(t.Context(), wish); !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrLeadLost) { // on a busy machine
+	if err := first.get().PutNote(t.Context(), wish); !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrLeadLost) { // a busy machine can cause these errors
 		require.NoError(t, err)
 	}
 	c.wish(t, first.Name, "")
 	eventually(t, "the other one leads", func() bool { return c.leader(t) == others[1] })
 }
 
-// Operators remove a node, and another one fails before that has lost its vote. When the rest starts again it needs that vote.
+// Operators remove node c while node b is down, so c keeps its vote. After a restart, node a needs that vote and must
+// find c.
 func TestARemovedNodeThatStillVotesIsFound(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
@@ -351,7 +360,7 @@ func TestARemovedNodeThatStillVotesIsFound(t *testing.T) {
 		return c[0].get().Away()["b"] != nil && c[2].get().Away()["b"] != nil
 	})
 	rest.wish(t, "c", "")
-	apply(t, rest, 1) // with which both note that
+	apply(t, rest, 1) // after this write, both nodes have recorded the removal
 	for _, n := range rest {
 		n.stop()
 	}
@@ -360,8 +369,8 @@ func TestARemovedNodeThatStillVotesIsFound(t *testing.T) {
 	apply(t, rest, 100)
 }
 
-// votes waits until so many nodes vote, and those that run know that no change of votes is under way: who stopped one before that might
-// leave the others without a majority.
+// awaitVoters waits until the cluster has the wanted number of voters, and every running node knows that no membership
+// change is in progress. Stopping a node earlier might leave the other nodes without a majority.
 func (c cluster) votes(t *testing.T, want int) {
 	eventually(t, fmt.Sprintf("%d nodes vote", want), func() bool {
 		parts, err := c.leader(t).get().Parts(t.Context())
@@ -376,7 +385,7 @@ func (c cluster) votes(t *testing.T, want int) {
 	})
 }
 
-// wish has the leader write that operators want a member, or with an empty address that they do not.
+// requestMember writes the note that adds a node to the cluster, or that removes the node if address is empty.
 func (c cluster) wish(t *testing.T, name, address string) {
 	eventually(t, "what operators want is noted", func() bool {
 		leader := c.leader(t).get()
@@ -385,7 +394,7 @@ func (c cluster) wish(t *testing.T, name, address string) {
 	})
 }
 
-// remove has a member removed, and returns when it has no vote.
+// remove requests the removal of a node, and waits until the node has lost its vote.
 func (c cluster) remove(t *testing.T, name string) {
 	c.wish(t, name, "")
 	eventually(t, name+" has no vote", func() bool {

@@ -38,12 +38,12 @@ type conversion struct {
 	log          journal.Disk
 	segmentBytes int64
 	logger       *slog.Logger
-	// free returns the free space of the disk, in bytes.
+	// freeBytes returns the free space of the disk, in bytes.
 	free func(dir string) (int64, error)
-	// may is a test hook that is called before each change to the directory, except for writes to the log. Tests use it
-	// to simulate a crash at that point.
+	// beforeChange is a test hook that is called before each change to the directory, except for writes to the log.
+	// Tests use it to simulate a crash at that point.
 	may func(operation, name string) error
-	// told is when progress was last logged.
+	// lastLogged is when progress was last logged.
 	told time.Time
 }
 
@@ -54,7 +54,7 @@ func newConversion(config *Config) *conversion {
 	}
 }
 
-// run converts the directory, or resumes an interrupted conversion. text is the current content of the file "format".
+// run converts the directory, or resumes an interrupted conversion. format is the current content of the file "format".
 func (c *conversion) run(text string, cluster *Cluster) error {
 	began := time.Now()
 	if _, err := readIdentity(c.path(identityFile)); text == convertingText && err == nil {
@@ -68,6 +68,8 @@ func (c *conversion) run(text string, cluster *Cluster) error {
 	if err := next.check(cluster); err != nil {
 		return err
 	}
+
+	// Mark the directory as being converted, copy the data, write the new identity, and mark the directory as format 2.
 	if text != convertingText {
 		if err := c.checkSpace(old); err != nil {
 			return err
@@ -178,8 +180,8 @@ func logFrom(old *format1.Node) string {
 // are odd.
 const noMember = 2
 
-// copy copies the newest snapshot and the entries after it into the new format. It keeps the data that an interrupted
-// attempt has already copied.
+// copyData copies the newest snapshot and the entries after it into the new format. It keeps the data that an
+// interrupted attempt has already copied.
 func (c *conversion) copy(old *format1.Node) error {
 	for _, dir := range []string{logDir, snapshotsDir} {
 		if err := os.MkdirAll(c.path(dir), 0o700); err != nil {
@@ -209,6 +211,7 @@ func (c *conversion) copy(old *format1.Node) error {
 	return c.copyLog(old, state, base)
 }
 
+// copySnapshot writes the state of the old snapshot into a format 2 snapshot file that ends at base.
 func (c *conversion) copySnapshot(old *format1.Node, base journal.Base) error {
 	dir := c.path(snapshotsDir)
 	if _, err := os.Stat(filepath.Join(dir, snapshotName(base))); err == nil {
@@ -249,6 +252,8 @@ func (c *conversion) openLog() (*journal.Journal, error) {
 	return journal.Open(c.log, o)
 }
 
+// copyLog appends the old entries that the new log does not have yet. If the new log is empty, it is first initialized
+// with state and base.
 func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base journal.Base) (err error) {
 	log, err := c.openLog()
 	if err != nil {
@@ -260,6 +265,7 @@ func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base jou
 			return err
 		}
 	}
+
 	var entries []raftpb.Entry
 	size := 0
 	write := func() error {

@@ -25,7 +25,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// ofFormat1 is a directory as a server alone left it, with a snapshot up to entry 264 and a log up to 305.
+// format1Dir unpacks the format 1 directory of a standalone server, and returns its path. The snapshot ends with entry
+// 264, and the log with entry 305.
 func ofFormat1(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -49,7 +50,7 @@ func ofFormat1(t *testing.T) string {
 	}
 }
 
-// A server that starts on a directory of format 1 has everything that is in it, and goes on.
+// A server that starts on a format 1 directory keeps all its data, and accepts new writes.
 func TestFormat1IsConverted(t *testing.T) {
 	dir := ofFormat1(t)
 	old, err := Read(t.Context(), dir, nil)
@@ -83,8 +84,8 @@ func TestFormat1IsConverted(t *testing.T) {
 
 var errStopped = errors.New("the process was stopped here")
 
-// Wherever the process ends while it converts a directory, the next start goes on, and nothing is lost. The earlier program
-// refuses the directory from the first change on.
+// If the process crashes at any step of the conversion, the next start resumes it, and no data is lost. The earlier
+// release refuses the directory after the first change.
 func TestConversionIsStoppedAnywhere(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	for stop := 0; ; stop++ {
@@ -158,7 +159,7 @@ func requireConverted(t *testing.T, dir string, disk journal.Disk) {
 	require.NoError(t, log.Close())
 }
 
-// Without room for a second log nothing is changed.
+// If the disk has no room for a second copy of the log, the conversion fails without changing the directory.
 func TestConversionNeedsRoom(t *testing.T) {
 	dir := ofFormat1(t)
 	c := newConversion(&Config{Dir: dir, Logger: slog.New(slog.DiscardHandler), SegmentBytes: journal.DefaultSegmentBytes})
@@ -171,7 +172,8 @@ func TestConversionNeedsRoom(t *testing.T) {
 	require.NoDirExists(t, filepath.Join(dir, logDir))
 }
 
-// Damage is refused with its place, and another node's directory, before anything is changed.
+// The conversion refuses a damaged directory, or the directory of another node, before it changes anything. The error
+// says where the damage is.
 func TestConversionRefuses(t *testing.T) {
 	dir := ofFormat1(t)
 	identity, err := os.ReadFile(filepath.Join(dir, identityFile))
@@ -191,7 +193,8 @@ func TestConversionRefuses(t *testing.T) {
 	require.Equal(t, format1.Text, string(text))
 }
 
-// The nodes of a cluster find the same numbers for all of them, and the same name for their log.
+// Each node converts its directory independently, so all nodes must derive the same Raft ids and the same name for the
+// log.
 func TestConvertedNodesKnowEachOther(t *testing.T) {
 	members := []format1.Member{{Name: "a", Address: "h:1"}, {Name: "b", Address: "h:2"}, {Name: "c", Address: "h:3"}}
 	logs := map[string]bool{}
@@ -208,13 +211,13 @@ func TestConvertedNodesKnowEachOther(t *testing.T) {
 	require.Len(t, numbers, 3)
 }
 
-// A node that no leader has filled since it lost its disk has an empty directory after the conversion, and with that no vote
-// about what it has forgotten.
+// A node has lost its disk, and has not yet received the log from a leader. After the conversion, it must have an empty
+// log and a new Raft id, so that it cannot vote as the node whose log it has forgotten.
 func TestANodeThatWasNotFilledIsNew(t *testing.T) {
 	dir := ofFormat1(t)
 	old, err := format1.Read(t.Context(), dir, nil)
 	require.NoError(t, err)
-	name := old.Identity.NodeID // by which the log knows its only member
+	name := old.Identity.NodeID // the name under which the log lists its only member
 	require.NoError(t, os.WriteFile(filepath.Join(dir, identityFile), fmt.Appendf(nil, `{"nodeId":"x","workerId":3,"epoch":1,"cluster":"shop","node":%q}`, name), 0o600))
 	c := &Cluster{Name: "shop", Self: name, Members: []Member{{Name: name, Address: "127.0.0.1:1"}}}
 	d, err := openDirectory(&Config{Dir: dir, Logger: slog.New(slog.DiscardHandler), Cluster: c})

@@ -20,11 +20,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// VictimDir names the environment variable that makes the test binary a victim, which TestMain looks at.
+// VictimDir is the environment variable that makes TestMain run Victim instead of the tests. Its value is the data
+// directory.
 const VictimDir = "QIAO_TEST_VICTIM_DIR"
 
-// Victim applies batches from several goroutines until it is killed, and prints
-// the id of each transaction of which begin and branch were acknowledged.
+// Victim applies batches from several goroutines until the process is killed. It prints a transaction's id once both
+// its begin and its branch have been acknowledged.
 func Victim(dir string) int {
 	config := small(dir)
 	config.SnapshotBytes = 32 << 10
@@ -64,18 +65,18 @@ func Victim(dir string) int {
 	return 0
 }
 
-// kills is for longer runs: make kills KILLS=10000
+// kills is the total number of kills. For a longer run, use: make kills KILLS=10000
 var kills = flag.Int("kills", 24, "how often TestKilledProcessLosesNothingAcknowledged kills")
 
 const (
-	// killLanes kill at the same time, each on a directory of its own.
+	// killLanes is the number of parallel subtests. Each subtest has its own directories.
 	killLanes = 4
-	// killsPerDirectory bounds what there is to check after each.
+	// killsPerDirectory limits the number of transactions that must be checked after each kill.
 	killsPerDirectory = 25
 )
 
-// Whatever a process acknowledged before kill -9 is there afterwards, whole:
-// while it opens the store, appends, begins segments and takes snapshots.
+// Every write that a process has acknowledged survives kill -9 completely. The process may be killed while it opens the
+// store, appends entries, creates segments or writes snapshots.
 func TestKilledProcessLosesNothingAcknowledged(t *testing.T) {
 	for lane := range killLanes {
 		t.Run(fmt.Sprint(lane), func(t *testing.T) {
@@ -91,8 +92,8 @@ func TestKilledProcessLosesNothingAcknowledged(t *testing.T) {
 	}
 }
 
-// killOften kills victims on one directory, and returns how many transactions
-// they acknowledged.
+// killOften repeatedly starts and kills a Victim process on one directory, and returns the number of transactions that
+// these processes acknowledged.
 func killOften(t *testing.T, random *rand.Rand, cycles int) int {
 	dir := t.TempDir()
 	acknowledged := make(map[int64]bool)
@@ -114,8 +115,8 @@ func killOften(t *testing.T, random *rand.Rand, cycles int) int {
 	return len(acknowledged)
 }
 
-// runVictim kills a victim some time after it started, or after it first
-// acknowledged something, and returns what it acknowledged.
+// runVictim starts a Victim process, kills it after the given lifetime, and returns the ids that it acknowledged. The
+// lifetime counts from the start of the process if fromStart is true, and otherwise from its first acknowledgement.
 func runVictim(t *testing.T, dir string, life time.Duration, fromStart bool) []int64 {
 	command := exec.Command(os.Args[0])
 	command.Env = append(os.Environ(), VictimDir+"="+dir)
@@ -132,7 +133,7 @@ func runVictim(t *testing.T, dir string, life time.Duration, fromStart bool) []i
 	for {
 		line, err := lines.ReadString('\n')
 		if err == io.EOF {
-			break // the last line may be torn: it was not read by anyone
+			break // an incomplete last line does not count as an acknowledgement
 		}
 		require.NoError(t, err)
 		var id int64

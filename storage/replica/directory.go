@@ -235,6 +235,7 @@ func (d *directory) prepare(config *Config) error {
 	if d.id.Log != "" && len(log) == 0 {
 		return fmt.Errorf("%w: the files of the log are gone, and with them the node's votes and acknowledged entries", ErrDamaged)
 	}
+
 	for _, part := range []string{logDir, snapshotsDir} {
 		if err := os.MkdirAll(filepath.Join(d.path, part), 0o700); err != nil {
 			return wrap("make the log's directory", err)

@@ -80,7 +80,8 @@ func TestIdentityStaysAndEpochsCount(t *testing.T) {
 	}
 }
 
-// While a child process starts it has a copy of every open file, the lock's too.
+// While a child process starts, it has a copy of every open file descriptor, including that of the lock file. Closing
+// the directory must release the lock anyway.
 func TestClosedDirectoryIsFreeWhileAChildStarts(t *testing.T) {
 	path := t.TempDir()
 	d, err := openDirectory(&Config{Dir: path})
@@ -117,7 +118,7 @@ func TestDamagedIdentity(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist, "a lost identity must not be made anew")
 }
 
-// A flipped bit is found, or changes nothing of what the file says.
+// A flipped bit in the identity file is either detected, or does not change the decoded identity.
 func TestFlippedBitsInTheIdentity(t *testing.T) {
 	path := filepath.Join(t.TempDir(), identityFile)
 	d := &directory{path: filepath.Dir(path)}
@@ -140,7 +141,7 @@ func TestFlippedBitsInTheIdentity(t *testing.T) {
 	require.Less(t, harmless, len(whole), "of %d", 8*len(whole))
 }
 
-// A crash while the directory is made leaves something that Open goes on from.
+// After a crash during the creation of a directory, Open can continue from the files that are left.
 func TestHalfMadeDirectory(t *testing.T) {
 	for name, files := range map[string][]string{
 		"only a lock":             {lockFile},
@@ -162,11 +163,11 @@ func TestHalfMadeDirectory(t *testing.T) {
 	}
 }
 
-// What was lost is found before the store opens, and the error says what helps.
+// A lost log is detected before the store opens, and the error explains how to recover.
 func TestALostLogIsFoundAtTheStart(t *testing.T) {
 	for _, snapshot := range []bool{true, false} {
 		dir := written(t, 3, snapshot)
-		require.NoError(t, os.Truncate(onlyFile(t, dir, logDir, "*"), 0)) // as a copy onto a full disk
+		require.NoError(t, os.Truncate(onlyFile(t, dir, logDir, "*"), 0)) // as if it had been copied onto a full disk
 		_, err := Read(t.Context(), dir, nil)
 		require.ErrorIs(t, err, ErrDamaged)
 		_, err = Open(small(dir))
@@ -175,7 +176,8 @@ func TestALostLogIsFoundAtTheStart(t *testing.T) {
 	}
 }
 
-// The provisioners of k3s, kind and minikube make such a directory, and the pod's user cannot change it.
+// The volumes of k3s, kind and minikube are world-writable and owned by root, and the pod's user cannot change that. A
+// world-writable directory that root owns therefore causes only a warning.
 func TestAVolumeOfRootMayBeWritableByEveryone(t *testing.T) {
 	var log bytes.Buffer
 	config := Config{Dir: testenv.SmallDisk(t, 1).Dir, Logger: slog.New(slog.NewTextHandler(&log, nil))}

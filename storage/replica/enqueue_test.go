@@ -11,11 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// What nobody waits for is not lost when a leader gives its lead away.
+// Batches from Enqueue, for which no client waits, are not lost when the leadership is transferred.
 func TestATransferKeepsWhatIsQueued(t *testing.T) {
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
 	for _, n := range c {
-		n.election = 4 * time.Second // so that nothing else takes the lead from a node
+		n.election = 4 * time.Second // long enough that only the test's transfers change the leader
 		n.start(c.members()...)
 	}
 	for id := int64(1); id < 2000; {
@@ -30,7 +30,7 @@ func TestATransferKeepsWhatIsQueued(t *testing.T) {
 			}
 			id++
 		}
-		if err := <-passed; !errors.Is(err, quorum.ErrChanging) { // the cluster has only just begun
+		if err := <-passed; !errors.Is(err, quorum.ErrChanging) { // a new cluster may still be changing its members
 			require.NoError(t, err)
 		}
 		for _, x := range queued {

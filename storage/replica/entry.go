@@ -112,7 +112,7 @@ func Batches(e *quorum.Committed, texts *storage.Texts) (all []*storage.Batch, e
 			return all, fmt.Errorf("%w: it names no term", errBadEntry)
 		}
 		if term != e.Term {
-			return all, nil
+			return all, nil // the entry was appended in a later term: see fencedVersion
 		}
 		data = data[1+n:]
 	default:

@@ -2,7 +2,7 @@ package replica
 
 import "github.com/qiao-tx/qiao/storage/quorum"
 
-// Stall has the node do nothing until a channel is closed, as if its disk did not answer.
+// Stall blocks the Raft loop until the channel is closed, as if the disk did not respond.
 func (s *Store) Stall(until <-chan struct{}) { s.inbox.call(func(*quorum.Node) { <-until }) }
 
 const NearEnough = maxPromotionLag

@@ -24,12 +24,13 @@ import (
 
 var errDisk = errors.New("input/output error")
 
-// faults has one operation of the log's disk fail: the one after countdown others of its kind.
+// faults makes one operation on the log's disk fail with err. The first countdown operations of that kind succeed, and
+// the next one fails.
 type faults struct {
 	operation string
 	countdown int
 	err       error
-	half      bool // a write is done in part
+	half      bool // the failing operation is partly carried out
 
 	mu   sync.Mutex
 	seen map[string]int
@@ -184,8 +185,8 @@ func TestOversizedBatch(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// Close waits for what is under way: everything is either acknowledged and
-// there, or refused as closed.
+// Close waits for the writes in progress. Each write is either acknowledged and stored, or refused with
+// storage.ErrClosed.
 func TestCloseWaitsForApplies(t *testing.T) {
 	config := small(t.TempDir())
 	s := open(t, config)
@@ -226,8 +227,7 @@ func TestCloseWaitsForApplies(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// requireEach checks that transactions 1 to n are there, and at most
-// extra more.
+// requireEach checks that the store has transactions 1 to n, and at most extra other transactions.
 func requireEach(t *testing.T, s *Store, n, extra int64) {
 	for id := range n {
 		state, err := s.Load(context.Background(), begin(id+1).XID)
@@ -237,9 +237,8 @@ func requireEach(t *testing.T, s *Store, n, extra int64) {
 	require.GreaterOrEqual(t, n+extra, s.Stats().Globals)
 }
 
-// Each operation of the disk fails once, at each of its first occurrences: while
-// the store opens, while it appends, while it begins a new segment. The store
-// stops, and what it had acknowledged is there when the disk works again.
+// Each kind of disk operation fails once, at each of its first occurrences: while the store opens, appends, or creates
+// a segment. The store must stop, and must still have all acknowledged writes when the disk works again.
 func TestEveryDiskOperationFails(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
@@ -282,7 +281,7 @@ func TestEveryDiskOperationFails(t *testing.T) {
 	}
 }
 
-// While a store opens it reads the whole log. Whichever read fails, Open says so, and nothing panics or goes on without the
+// Open reads the whole log. If any read fails, Open must return the error. It must not panic, or continue without the
 // entry.
 func TestEveryReadOfTheLogFails(t *testing.T) {
 	t.Parallel()
@@ -302,7 +301,7 @@ func TestEveryReadOfTheLogFails(t *testing.T) {
 	require.Greater(t, count, 2)
 
 	for failing := 0; failing < count; failing += 1 + failing/8 {
-		files.put(t, config.Dir) // each start adds to the log
+		files.put(t, config.Dir) // restore the files, because each start appends to the log
 		fault := &faults{operation: "read", countdown: failing, err: syscall.EIO}
 		fault.under(&config)
 		_, err := Open(config)
@@ -313,8 +312,8 @@ func TestEveryReadOfTheLogFails(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
-// The same flips as in the log, through the whole start: a store with segments,
-// metadata and snapshots.
+// This test flips random bits, as the journal's tests do, but then starts a whole store, with its segments, metadata
+// and snapshots.
 func TestFlippedBitsInADirectory(t *testing.T) {
 	t.Parallel()
 	const before, after = 60, 40
@@ -333,7 +332,7 @@ func TestFlippedBitsInADirectory(t *testing.T) {
 	outcomes := make(map[string]int)
 	for _, name := range files.names() {
 		if dir := filepath.Dir(name); dir == "." || dir == removedDir {
-			continue // TestDamagedIdentity; the lock and the form are compared whole
+			continue // TestDamagedIdentity covers the identity; the lock and format files are compared as a whole
 		}
 		for range 10 {
 			at := random.IntN(len(files[name]))

@@ -28,14 +28,15 @@ func alone(t *testing.T, dir string) *Store {
 	return s
 }
 
-// inLoop has the loop call f, and returns when it has.
+// inLoop runs f on the Raft loop, and waits until f has returned.
 func inLoop(t *testing.T, s *Store, f func()) {
 	done := make(chan struct{})
 	require.True(t, s.inbox.call(func(*quorum.Node) { defer close(done); f() }))
 	<-done
 }
 
-// An entry of a later version of the program must not be left out: a snapshot would lack it for ever.
+// An entry from a later version of the program must stop the store. If the entry were skipped, a snapshot would lack it
+// forever.
 func TestNothingIsAppliedAfterAnUnknownEntry(t *testing.T) {
 	s := alone(t, t.TempDir())
 	var before uint64
@@ -48,7 +49,8 @@ func TestNothingIsAppliedAfterAnUnknownEntry(t *testing.T) {
 	require.Equal(t, before, s.applied.Load())
 }
 
-// Directories of format 1 have such entries. One that a leader made whose term was over counts for nothing.
+// Entries from format 1 directories record the term in which they were created. An entry that was appended in a later
+// term must be ignored.
 func TestEntriesThatNameTheirTerm(t *testing.T) {
 	s := alone(t, t.TempDir())
 	begin := storetest.Life(1)[0]
@@ -62,7 +64,7 @@ func TestEntriesThatNameTheirTerm(t *testing.T) {
 	}
 }
 
-// What was submitted while the loop ended is answered.
+// A request that is submitted while the Raft loop is ending still gets a result.
 func TestEachRequestIsAnswered(t *testing.T) {
 	s := alone(t, t.TempDir())
 	leads, err := s.Lead(t.Context())
@@ -93,7 +95,8 @@ func TestADirectoryIsForOneProcess(t *testing.T) {
 	alone(t, dir)
 }
 
-// A node that has lost its log would take itself for a new one, and one that has lost its identity for another.
+// A missing log or identity must be reported as damage. Without its log, a node would behave as a new node, and without
+// its identity, as a different node.
 func TestALostPartOfTheDirectoryIsDamage(t *testing.T) {
 	for _, part := range []string{identityFile, logDir} {
 		dir := t.TempDir()
@@ -114,7 +117,7 @@ func TestADirectoryJoinsOneLog(t *testing.T) {
 	require.Equal(t, "one", d.identity().Log)
 }
 
-// sealed is the file of a snapshot.
+// snapshotFileBytes returns the content of a valid snapshot file with the given state.
 func sealed(base journal.Base, state []byte) []byte {
 	file := append(snapshotHead(base, time.Now()), state...)
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
@@ -179,7 +182,7 @@ func TestPhaseTwoIsLinear(t *testing.T) {
 	storetest.PhaseTwoIsLinear(t, s, storetest.Meters{"allocations": storetest.Allocations, "bytes": storetest.AllocatedBytes})
 }
 
-// The loop writes the log, so it stands still while the disk does not answer.
+// The Raft loop writes the log, so it stops while the disk does not respond. Ready must report that.
 func TestAStoreWhoseDiskHangsIsNotReady(t *testing.T) {
 	s := alone(t, t.TempDir())
 	require.NoError(t, s.Ready())

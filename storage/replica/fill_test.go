@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// fillWith puts transactions 1 to n into a store.
+// fillWith returns a function for Fill that stores transactions 1 to n.
 func fillWith(t *testing.T, n int64) func(*Store) error {
 	return func(s *Store) error {
 		for id := range n {
@@ -25,7 +25,8 @@ func fillWith(t *testing.T, n int64) func(*Store) error {
 	}
 }
 
-// The branches of a transaction came one after the other. A backup brings them at once.
+// The branches of a transaction are registered in separate Batches, but a backup restores them in one Batch. That Batch
+// may exceed maxBatchBytes.
 func TestFillWithALargeTransaction(t *testing.T) {
 	config := small(inMemory(t))
 	whole := storage.State{XID: begin(1).XID, Revision: 5, Global: *begin(1).Global}
@@ -39,7 +40,7 @@ func TestFillWithALargeTransaction(t *testing.T) {
 	require.True(t, reflect.DeepEqual(whole, state))
 }
 
-// Wherever a crash interrupts Fill, no store is found in the directory, and Fill can be repeated.
+// If a crash interrupts Fill at any point, the directory cannot be opened as a store, and Fill can be repeated.
 func TestFillIsWholeOrNothing(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	crashes := map[string]contents{}
@@ -75,7 +76,7 @@ func TestFillRefuses(t *testing.T) {
 	t.Run("a store whose form cannot be read", func(t *testing.T) {
 		dir := written(t, 3, false)
 		require.NoError(t, os.Remove(filepath.Join(dir, formatFile)))
-		require.NoError(t, os.Mkdir(filepath.Join(dir, formatFile), 0o700)) // as a failing disk, it gives an error
+		require.NoError(t, os.Mkdir(filepath.Join(dir, formatFile), 0o700)) // reading it fails, as on a faulty disk
 		before := contentsOf(t, dir)
 		require.ErrorIs(t, Fill(small(dir), fillWith(t, 1)), ErrNotEmpty)
 		require.Equal(t, before, contentsOf(t, dir))

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// The log has everything that the snapshot would have had.
+// A snapshot that fails on a full disk does not stop the store, because the log still has all the data.
 func TestASnapshotWithoutRoomStopsNothing(t *testing.T) {
 	s := open(t, small(t.TempDir()))
 	require.NoError(t, s.Apply(t.Context(), begin(1)))

@@ -24,7 +24,7 @@ import (
 // not block membership changes, or a transfer to a different node.
 func (s *Store) maybeTransferLeadership(ctx context.Context, leads *Leadership, v *View) bool {
 	full := s.shouldStepDown()
-	term, named, _ := strings.Cut(s.state.Note(noteLeader, ""), " ")
+	term, named, _ := strings.Cut(s.state.Note(noteLeader, ""), " ") // an operator's request: see noteLeader
 	var heir uint64
 	var why string
 	switch {

@@ -17,12 +17,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// small is a configuration for tests: segments that are soon full, and no reserve, so that a full disk of the machine is
-// not the test's business.
+// smallConfig returns a configuration for tests. Its segments fill up quickly, and it has no disk reserve, so that the
+// tests do not depend on the machine's free space.
 func small(dir string) Config { return Config{Dir: dir, ReserveBytes: -1, SegmentBytes: 16 << 10} }
 
-// inMemory is a directory that needs no disk where the system has a place for one: for tests that damage files, or fail
-// their operations, hundreds of times.
+// inMemoryDir returns a temporary directory in memory if the system supports that, and otherwise on disk. It is for
+// tests that damage files or inject faults hundreds of times.
 func inMemory(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "qiao-test-")
@@ -37,7 +37,7 @@ func open(t testing.TB, config Config) *Store {
 	t.Helper()
 	s, err := Open(config)
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = s.Close() }) // a test that asks for the error closes itself
+	t.Cleanup(func() { _ = s.Close() }) // a test that needs the error calls Close itself
 	return s
 }
 
@@ -55,7 +55,7 @@ func register(id int64, revision uint64, branch int64) *storage.Batch {
 	}}}
 }
 
-// takeSnapshot has the store write one, and returns when the log is cut.
+// takeSnapshot makes the store write a snapshot, and returns when the log has been compacted.
 func takeSnapshot(t testing.TB, s *Store) {
 	t.Helper()
 	saved, err := s.Save()
@@ -63,7 +63,8 @@ func takeSnapshot(t testing.TB, s *Store) {
 	require.NoError(t, saved.Close())
 }
 
-// written fills a directory with transactions 1 to n and closes it; with a snapshot when asked for.
+// populatedDir returns the directory of a closed store with transactions 1 to n. If snapshot is true, the directory
+// also has a snapshot.
 func written(t *testing.T, n int64, snapshot bool) string {
 	t.Helper()
 	config := small(t.TempDir())
@@ -87,7 +88,7 @@ func onlyFile(t *testing.T, pattern ...string) string {
 	return found[len(found)-1]
 }
 
-// onlyFileWith is the file of a pattern that has a text.
+// onlyFileWith returns the path of the first file that matches pattern and contains text.
 func onlyFileWith(t *testing.T, text string, pattern ...string) string {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(pattern...))
@@ -103,7 +104,7 @@ func onlyFileWith(t *testing.T, text string, pattern ...string) string {
 	return ""
 }
 
-// flip changes the last byte of mark in a file.
+// flipBit flips one bit in a file, in the last byte of the first occurrence of mark.
 func flip(t *testing.T, path string, mark string) {
 	t.Helper()
 	content, err := os.ReadFile(path)
@@ -114,7 +115,7 @@ func flip(t *testing.T, path string, mark string) {
 	require.NoError(t, os.WriteFile(path, content, 0o600))
 }
 
-// contents are the files of a directory by their names.
+// contents maps the names of a directory's files to their bytes.
 type contents map[string][]byte
 
 func contentsOf(t *testing.T, dir string) contents {
@@ -132,7 +133,7 @@ func contentsOf(t *testing.T, dir string) contents {
 	return files
 }
 
-// put makes dir hold these files and no others.
+// put replaces all files in dir with the files of c.
 func (c contents) put(t *testing.T, dir string) {
 	t.Helper()
 	require.NoError(t, os.RemoveAll(dir))
@@ -143,7 +144,7 @@ func (c contents) put(t *testing.T, dir string) {
 	}
 }
 
-// with is c with one file changed.
+// with returns a copy of c in which the named file has the given content.
 func (c contents) with(name string, content []byte) contents {
 	changed := maps.Clone(c)
 	changed[name] = content

@@ -60,6 +60,7 @@ const (
 	workerIDs    = 1024
 )
 
+// newIdentity returns an identity with random ids. The Raft id is always odd: see noMember.
 func newIdentity() Identity {
 	return Identity{NodeID: idText(random.Uint64()>>1 | 1), WorkerID: random.IntN(workerIDs)}
 }
@@ -168,8 +169,8 @@ func (d *directory) join(log string) error {
 	})
 }
 
-// bootstrap calls do to create a log, and then records a new random name for that log. It does nothing if the node
-// already belongs to a log.
+// bootstrap calls createLog, and then records a new random name for that log. It does nothing if the node already
+// belongs to a log.
 func (d *directory) bootstrap(do func() error) error {
 	return d.change(func(id *Identity) error {
 		if id.Log != "" {

@@ -18,12 +18,12 @@ type inbox struct {
 	batch
 	closed bool
 	wake   chan struct{} // wakes the loop; capacity 1
-	// parting counts the leadership transfers in progress. While it is positive, queue refuses requests. A Batch from
+	// transfers counts the leadership transfers in progress. While it is positive, queue refuses requests. A Batch from
 	// Enqueue is thus either proposed before the transfer, or not accepted at all.
 	parting atomic.Int32
 }
 
-// batch holds the contents of an inbox, which the loop processes in one round. It is unrelated to storage.Batch.
+// inboxContents holds the input that the loop processes in one round.
 type batch struct {
 	requests []*Request
 	messages []quorum.Message
@@ -75,7 +75,7 @@ func (b *inbox) queue(r *Request) bool {
 	}
 	if !r.leads.term.Holds(0) {
 		// Refuse the request if its leadership has ended since it was created. This check must follow the check of
-		// parting, because a transfer ends the leadership before it decrements parting.
+		// b.transfers, because a transfer ends the leadership before it decrements that counter.
 		return false
 	}
 	b.requests = append(b.requests, r)

@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// Begins that nobody waits for must not pile up while the disk stands still, nor get lost when the lead was given away a moment ago.
+// The inbox refuses to queue a Batch for which no client waits in two cases. Such Batches must not pile up while the
+// disk is stalled, and must not be lost because the leadership has just been transferred.
 func TestWhatIsNotQueued(t *testing.T) {
 	b := newInbox()
 	leads := open(t, small(inMemory(t))).Leads()

@@ -27,9 +27,9 @@ func (s *Store) Earlier() (all []Member) {
 	return all
 }
 
-// sendLegacyHeartbeats supports a rolling upgrade from format 1. While this node is the leader and the node to runs an
-// earlier release, it sends empty heartbeats in that release's protocol, and ignores the responses. The old node thus
-// learns who the leader is, and can forward its clients' requests. The function runs until the store closes.
+// sendLegacyHeartbeats supports a rolling upgrade from format 1. While this node is the leader and the target node runs
+// an earlier release, it sends empty heartbeats in that release's protocol, and ignores the responses. The old node
+// thus learns who the leader is, and can forward its clients' requests. The function runs until the store closes.
 func (s *Store) sendLegacyHeartbeats(to Member) {
 	timeout := s.config.Cluster.ElectionTimeout
 	for s.pause(timeout / 5) {

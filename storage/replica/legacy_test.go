@@ -13,14 +13,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What hashicorp/raft 1.7.3 decodes as a heartbeat of node b in term 1797908231, with protocol 3 and no entries.
+// knownHeartbeat is a message that hashicorp/raft 1.7.3 decodes as a heartbeat of node b in term 1797908231, with
+// protocol 3 and no entries.
 const knownHeartbeat = "\x00\x84\xafProtocolVersion\x03\xa2ID\xda\x00\x01b\xa4Addr\xda\x00\x0b127.0.0.1:1\xa4Term\xcf\x00\x00\x00\x00\x6b\x29\xe7\x07"
 
 func TestHeartbeatForEarlierReleases(t *testing.T) {
 	require.Equal(t, knownHeartbeat, string(legacyHeartbeat(1797908231, Member{Name: "b", Address: "127.0.0.1:1"})))
 }
 
-// A connection begins as nodes with logs of format 1 expect it, or is given up.
+// dialLegacy sends the handshake that format 1 nodes expect, and fails unless the other node accepts it.
 func TestCallOfEarlierReleases(t *testing.T) {
 	for answer, works := range map[string]bool{"welcome\n": true, "refused: another list of nodes\n": false, "": false} {
 		ours, theirs := net.Pipe()

@@ -38,6 +38,7 @@ func (s *Store) loop(node *quorum.Node) error {
 		if err := s.Err(); err != nil { // a snapshot failed, or an entry could not be applied
 			return err
 		}
+
 		if s.allApplied() {
 			s.applied.Store(node.Applied().Index) // also covers entries without batches, which Commit does not see
 			s.observer.Applied(node.Applied().Index)

@@ -31,8 +31,8 @@ type Machine struct {
 	// backgroundFrom and spawn are set by ApplyInBackground.
 	backgroundFrom int
 	spawn          func(func())
-	// exclusiveOnly is true if some node may be too old to decode shared locks. ungrouped is true if some node may be
-	// too old to decode named lock groups. See sharedlocks.go.
+	// exclusiveOnly is true if some node may be too old to decode shared locks. lockGroupsDisabled is true if some node
+	// may be too old to decode named lock groups. See features.go.
 	exclusiveOnly, ungrouped atomic.Bool
 	// readsUntracked is true if some node may be too old to check writes against reads when it becomes the leader.
 	readsUntracked atomic.Bool
@@ -40,10 +40,11 @@ type Machine struct {
 	// batches counts the requests that were written successfully, and entries counts the applied entries. applied is
 	// the index of the last applied entry.
 	batches, entries, applied atomic.Uint64
-	// leads is the current leadership, or nil if this node is not the leader.
+	// leadership is the current leadership, or nil if this node is not the leader.
 	leads atomic.Pointer[Leadership]
-	// now is the start time of the latest round, on the Host's clock. took is the latency of the most recently
-	// completed proposal, measured from the round that proposed it to the latest round. Both are time.Durations.
+	// roundStart is the start time of the latest round, on the Host's clock. lastLatency is the latency of the most
+	// recently completed proposal, measured from the round that proposed it to the latest round. Both are
+	// time.Durations.
 	now, took atomic.Int64
 
 	// The remaining fields are used only by the Raft loop.
@@ -176,6 +177,7 @@ func (m *Machine) decodeAndApply(entries []quorum.Committed) {
 		d := <-ahead // Receive even after an error: the decoder must be done with entries before the caller gets them back.
 		switch {
 		case m.host.Err() != nil:
+			// The store has failed, so nothing more is applied.
 		case d.err != nil:
 			m.host.Fail(fmt.Errorf("apply log entry %d: %w", entries[i].Index, d.err))
 		default:

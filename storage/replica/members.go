@@ -78,8 +78,9 @@ func (s *Store) reconcile(leads *Leadership) error {
 	return nil
 }
 
-// noteMoves records the new addresses of nodes that have moved. An operator may have removed such a node, or given it
-// another address, since the view was taken. The operator's change then wins, and noteMoves returns storage.ErrMoved.
+// recordAddressChanges records the new addresses of nodes that have moved. An operator may have removed a moved node,
+// or given it another address, since the view was taken. The operator's change then wins, and the function returns
+// storage.ErrMoved.
 func (v *View) noteMoves(ctx context.Context, leads *Leadership) error {
 	for _, m := range v.Wanted {
 		if now := v.found(m); v.named && now != m {

@@ -16,21 +16,21 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// nobody answers.
+// failingDial is a Cluster.Dial function that reaches no node.
 func nobody(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 
-// sole is the only member of a cluster. It leads, and has noted that.
+// reconciledSoleMember returns the leader of a one-node cluster, after it has recorded the members in the log.
 func sole(t *testing.T) (*Store, *Leadership) {
 	s := first(t)
 	require.NoError(t, s.reconcile(s.Leads()))
 	return s, s.Leads()
 }
 
-// first is sole before it has noted anything.
+// newSoleMember returns the leader of a one-node cluster, before it has recorded the members in the log.
 func first(t *testing.T) *Store {
 	s, err := Open(Config{Dir: t.TempDir(), Cluster: &Cluster{
 		Name: "test", Self: "a", Members: []links.Member{{Name: "a", Address: "nowhere:1"}}, Dial: nobody,
-		ElectionTimeout: time.Minute, // for so long nobody but the test has it arrange anything
+		ElectionTimeout: time.Minute, // long enough that only the test calls reconcile
 	}})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
@@ -38,7 +38,8 @@ func first(t *testing.T) *Store {
 	return s
 }
 
-// Operators may add a node before the leader of a new cluster has noted the first ones, which would be removed then.
+// An operator may add a node before the leader of a new cluster has recorded the initial members. That must not remove
+// the initial members.
 func TestANodeThatIsAddedAtOnceRemovesNobody(t *testing.T) {
 	s := first(t)
 	wish, before := s.WishMember("b", "nowhere:2")
@@ -48,7 +49,8 @@ func TestANodeThatIsAddedAtOnceRemovesNobody(t *testing.T) {
 	require.Equal(t, []links.Member{{Name: "a", Address: "nowhere:1"}, {Name: "b", Address: "nowhere:2"}}, v.Wanted)
 }
 
-// A leader that fails after it has noted one member must not have the next one take the others for unwanted.
+// The initial members are recorded in one entry. If a leader failed after recording only one member, the next leader
+// would remove the other members.
 func TestTheFirstMembersAreNotedAtOnce(t *testing.T) {
 	s, _ := sole(t)
 	require.EqualValues(t, 1, s.entries.Load())
@@ -58,7 +60,8 @@ func TestTheFirstMembersAreNotedAtOnce(t *testing.T) {
 	require.Len(t, v.missingNotes("test"), 2)
 }
 
-// A node moves, and an operator removes it before the leader has noted where it is now.
+// A node moves, and an operator removes it before the leader has recorded the new address. Recording the address must
+// not add the node again.
 func TestARemovedNodeThatHasMovedStaysRemoved(t *testing.T) {
 	s, leads := sole(t)
 	old := links.Member{Name: "b", Address: "nowhere:2"}
@@ -73,7 +76,8 @@ func TestARemovedNodeThatHasMovedStaysRemoved(t *testing.T) {
 	require.Equal(t, moved.Address, now)
 }
 
-// The node that an operator wants to lead may fail before it does.
+// The node that an operator has requested as the leader may fail before it takes over. The current leader must then
+// keep working.
 func TestALeadThatNobodyTakesKeepsNothingUp(t *testing.T) {
 	s, leads := sole(t)
 	member, _ := s.WishMember("b", "nowhere:2")
@@ -83,7 +87,8 @@ func TestALeadThatNobodyTakesKeepsNothingUp(t *testing.T) {
 	require.NoError(t, leads.Check())
 }
 
-// The links of a node that has just started follow from its log alone, which has no address of a node that is to leave.
+// A node that has just started builds its links from its log alone, and the log has no address for a removed node. The
+// removed node must still count as a member while it has a vote.
 func TestWhoIsToLeaveAndStillVotesIsAMember(t *testing.T) {
 	a := links.Member{Name: "a", Address: "nowhere:1"}
 	b := links.Member{Name: "b", Address: "nowhere:2"}
@@ -98,7 +103,8 @@ func TestWhoIsToLeaveAndStillVotesIsAMember(t *testing.T) {
 	require.Equal(t, []links.Member{a, b}, v.members())
 }
 
-// A member without an address would be noted as one that is to go.
+// A member without an address must be refused, because a note with an empty address means that the node is to be
+// removed.
 func TestMembersHaveNamesAndAddresses(t *testing.T) {
 	a := links.Member{Name: "a", Address: "nowhere:1"}
 	for want, other := range map[string]links.Member{
@@ -112,7 +118,8 @@ func TestMembersHaveNamesAndAddresses(t *testing.T) {
 	}
 }
 
-// Nodes are called a, b, c; their directories have the ids 1, 2, 3 at first, and 11, 12, 13 later.
+// The nodes are named a, b and c. Their original directories have the ids 1, 2 and 3, and their replacements 11, 12 and
+// 13.
 func TestTheNextChangeOfMembers(t *testing.T) {
 	names := map[uint64]string{1: "a", 2: "b", 3: "c", 11: "a", 12: "b", 13: "c"}
 	all := map[string]uint64{"a": 1, "b": 2, "c": 3}
@@ -172,7 +179,8 @@ func TestTheNextChangeOfMembers(t *testing.T) {
 	}
 }
 
-// The leader works on a copy of the view that Members reads at the same time. A write to their map would end the process.
+// The leader works on a copy of the view while Members reads the original. A concurrent write to their shared map would
+// crash the process.
 func TestNewNamesStayOutOfCopiesOfAView(t *testing.T) {
 	shared := View{named: true, Names: map[uint64]string{1: "a"}, peers: []links.Peer{{Member: links.Member{Name: "b"}, ID: 2}}}
 	own := shared

@@ -16,10 +16,10 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// serverIDs begins ids as a server gives them, whose texts are longer than those of small numbers.
+// serverIDs is the start of a range of realistic ids. As text, they are longer than small numbers.
 const serverIDs = 777<<storage.SequenceBits + 1<<49
 
-// keepOpen begins n transactions with two branches and a row lock each, which stay open.
+// keepOpen begins n transactions and leaves them open. Each transaction has two branches, with one row lock each.
 func keepOpen(b *testing.B, s storage.Store, n int) {
 	b.Helper()
 	var callers sync.WaitGroup
@@ -49,8 +49,8 @@ func heapBytes() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// BenchmarkMillion opens a directory with a million open transactions, the younger part of them in the log only, and tells
-// how much memory each takes.
+// BenchmarkMillion opens a directory with a million open transactions, of which the most recent are only in the log. It
+// reports the time to open, and the memory per transaction.
 func BenchmarkMillion(b *testing.B) {
 	const count = 1_000_000
 	config := replica.Config{Dir: b.TempDir(), ReserveBytes: -1}
@@ -72,8 +72,8 @@ func BenchmarkMillion(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// BenchmarkBackups tells how long Batches of 64 callers take while 100,000 transactions are open, without backups and while
-// one follows the other: half of them at most, 99 of 100, and the longest.
+// BenchmarkBackups measures the latency of Batches from 64 callers while 100,000 transactions are open, first without
+// backups and then during continuous backups. It reports the median, the p99 and the maximum.
 func BenchmarkBackups(b *testing.B) {
 	s, err := replica.Open(replica.Config{Dir: b.TempDir(), ReserveBytes: -1})
 	require.NoError(b, err)

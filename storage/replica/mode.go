@@ -54,7 +54,7 @@ func (s *Store) applyWithRetry(ctx context.Context, b *storage.Batch) error {
 			return err
 		}
 		doubted = doubted || lost
-		s.pause(20 * time.Millisecond) // s.leads may still show the leadership that was just lost
+		s.pause(20 * time.Millisecond) // s.leadership may still hold the leadership that was just lost
 		if _, e := s.Lead(ctx); e != nil {
 			return errors.Join(err, e)
 		}

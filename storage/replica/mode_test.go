@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// requireTransactions checks that who leads has transactions with their branches.
+// requireTransactions checks that the leader has the given transactions, each with its two branches.
 func requireTransactions(t *testing.T, c cluster, ids ...int64) {
 	t.Helper()
 	for _, id := range ids {
@@ -34,7 +34,7 @@ func requireTransactions(t *testing.T, c cluster, ids ...int64) {
 	}
 }
 
-// lead waits until a node leads.
+// lead waits until n is the leader, and returns its store.
 func (n *node) lead(t *testing.T) *replica.Store {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -44,7 +44,8 @@ func (n *node) lead(t *testing.T) *replica.Store {
 	return n.get()
 }
 
-// The node that copies gets the lead of a cluster whose other nodes only lend their logs, and those end with it.
+// The node in Copy mode becomes the leader of a cluster whose other nodes run in Lend mode. When the copy is done, it
+// notifies these nodes, so that they can exit.
 func TestCopyOfACluster(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
@@ -53,7 +54,7 @@ func TestCopyOfACluster(t *testing.T) {
 		n.stop()
 	}
 	c[0].duty, c[1].duty, c[2].duty = replica.Lend, replica.Lend, replica.Copy
-	for _, n := range c[1:] { // two are enough
+	for _, n := range c[1:] { // two of the three nodes are a majority
 		n.start(c.members()...)
 	}
 	copying := c[2].lead(t)
@@ -71,7 +72,7 @@ func TestCopyOfACluster(t *testing.T) {
 		return why != nil && bytes.Contains([]byte(why.Error()), []byte("node a is a running server"))
 	})
 	c[0].stop()
-	c[1].drops.Store(1) // as a busy machine does
+	c[1].drops.Store(1) // drop one connection, as can happen on a busy machine
 	require.NoError(t, copying.Return())
 	select {
 	case <-c[1].get().Returned():
@@ -86,7 +87,7 @@ func TestCopyOfACluster(t *testing.T) {
 	requireTransactions(t, c, 1, 100)
 }
 
-// When a majority has lost its disks, the rest goes on with what it has, if operators say so.
+// When a majority has lost its disks, operators can enable recovery. The cluster then continues with the surviving log.
 func TestRecoveryFromOneNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
@@ -101,7 +102,7 @@ func TestRecoveryFromOneNode(t *testing.T) {
 	}
 	c[0].dir, c[1].dir = t.TempDir(), t.TempDir()
 	c[2].start(c.members()...)
-	c[0].start(c.members()...) // as one does who does not know yet that two disks are lost
+	c[0].start(c.members()...) // without recovery, like an operator who does not know yet that two disks are lost
 	eventually(t, "it has heard of the log", func() bool { return c[0].get().Identity().Log != "" })
 	c[0].stop()
 	for _, n := range c[:2] {
@@ -117,13 +118,14 @@ func TestRecoveryFromOneNode(t *testing.T) {
 		n.stop()
 		n.recovers = false
 	}
-	for _, n := range c[:2] { // have everything by themselves
+	for _, n := range c[:2] { // these two nodes now have all data, without the third node
 		n.start(c.members()...)
 	}
 	requireTransactions(t, c[:2], 1, 100)
 }
 
-// A node whose disk is lost must not vote for what it has forgotten while a majority has its logs.
+// While a majority still has its logs, a node that has lost its disk must join as a new node. It must not adopt the
+// vote of its lost directory.
 func TestNothingIsRecoveredWhileAMajorityHasItsLogs(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
@@ -138,7 +140,7 @@ func TestNothingIsRecoveredWhileAMajorityHasItsLogs(t *testing.T) {
 	require.NotEqual(t, lost, c[0].get().Identity().NodeID)
 }
 
-// Nodes that recover never begin a cluster.
+// Recovering nodes never bootstrap a new cluster.
 func TestRecoveryBeginsNothing(t *testing.T) {
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b")}
@@ -154,7 +156,8 @@ func TestRecoveryBeginsNothing(t *testing.T) {
 	require.ErrorContains(t, err, "this node has nothing yet")
 }
 
-// The directory of a server alone becomes that of a node, from which the others get everything.
+// The directory of a standalone server can become the directory of a cluster node. The other nodes then get all data
+// from that node.
 func TestOneServerBecomesACluster(t *testing.T) {
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
@@ -213,7 +216,7 @@ func TestOneServerBecomesACluster(t *testing.T) {
 	require.ErrorIs(t, err, replica.ErrOtherNode)
 }
 
-// hearing is a log that reports whether a text was written to it.
+// logWatcher is a log destination that records whether text has been written to it.
 type hearing struct {
 	text  string
 	heard atomic.Bool
@@ -226,7 +229,7 @@ func (h *hearing) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// A leader without room has another one lead; decisions go on where none has any.
+// A leader whose disk is nearly full transfers leadership. If all disks are nearly full, decisions are still written.
 func TestALeaderWithoutDiskSpaceIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
@@ -234,10 +237,11 @@ func TestALeaderWithoutDiskSpaceIsReplaced(t *testing.T) {
 	c[0].reserve = math.MaxInt64
 	c[0].log = passed
 	for _, n := range c {
-		n.election = 4 * time.Second // so that nothing but the disk takes the lead from a node
+		n.election = 4 * time.Second // long enough that no election timeout changes the leader
 		n.start(c.members()...)
 	}
-	// On a busy machine no other node may take the lead at once: then the full one leads on for a minute.
+	// On a busy machine, no other node may be ready to take over. The node with the full disk then keeps leading for a
+	// minute.
 	eventually(t, "the full node passes the lead on", func() bool {
 		if leader := c.leader(t); leader != c[0] && !passed.heard.Load() {
 			_ = leader.get().Resign(t.Context())
@@ -248,7 +252,8 @@ func TestALeaderWithoutDiskSpaceIsReplaced(t *testing.T) {
 	eventually(t, "another node leads", func() bool { return c.leader(t) != c[0] })
 }
 
-// A new node knows whether it takes part: its clients must not wait there for a leader.
+// A new node must know whether it is a member of the cluster, so that its clients do not wait there for a leader in
+// vain.
 func TestANodeThatNobodyHasAddedIsOutside(t *testing.T) {
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b")}
@@ -263,8 +268,8 @@ func TestANodeThatNobodyHasAddedIsOutside(t *testing.T) {
 	eventually(t, "it takes part", func() bool { return !c[1].get().Outside() })
 }
 
-// Two servers, each with transactions of its own or a copy of the other's, are started as nodes of one cluster by mistake. Not
-// both may act.
+// Two standalone servers are started as nodes of one cluster by mistake. Their directories have different logs, or one
+// directory is a copy of the other. At most one of them may act as the leader.
 func TestTwoServersDoNotBecomeOneCluster(t *testing.T) {
 	t.Parallel()
 	for name, second := range map[string]func(t *testing.T, first, second string){
@@ -289,7 +294,7 @@ func TestTwoServersDoNotBecomeOneCluster(t *testing.T) {
 	}
 }
 
-// serveAlone makes the directory of a server alone, which has a transaction.
+// serveAlone runs a standalone server on dir, stores the transaction id, and closes the server.
 func serveAlone(t *testing.T, dir string, id int64) {
 	one, err := replica.Open(replica.Config{Dir: dir, ReserveBytes: -1})
 	require.NoError(t, err)

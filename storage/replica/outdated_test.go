@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// afterReplacement returns the nodes b, c and d of a cluster in which d has replaced a, and the list a, b, c.
+// afterReplacement returns the nodes b, c and d of a cluster in which d has replaced a. It also returns the outdated
+// list of members: a, b and c.
 func afterReplacement(t *testing.T) (cluster, []links.Member) {
 	old := newCluster(t, "a", "b", "c")
 	d := newNode(t, "d")
@@ -30,7 +31,7 @@ func (c cluster) transfer(t *testing.T, to *node) {
 	eventually(t, to.Name+" leads", func() bool {
 		leader := c.leader(t)
 		if wish, before := leader.get().WishLeader(to.Name); leader != to && wish.Value != before {
-			_ = leader.get().PutNote(t.Context(), wish) // retried
+			_ = leader.get().PutNote(t.Context(), wish) // if this fails, eventually tries again
 		}
 		return leader == to
 	})

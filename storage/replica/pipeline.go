@@ -5,8 +5,9 @@ import "sync/atomic"
 // pipelineFrom is the number of batches from which an entry is worth applying on another goroutine.
 const pipelineFrom = 64
 
-// ApplyInBackground enables pipelining on the leader: an entry with at least from batches is applied in the background,
-// while the loop writes the next entry. The work is passed to spawn, which may run it at any time and in any order.
+// ApplyInBackground enables pipelining on the leader: an entry with at least minBatches batches is applied in the
+// background, while the loop writes the next entry. The work is passed to spawn, which may run it at any time and in
+// any order.
 func (m *Machine) ApplyInBackground(from int, spawn func(func())) {
 	m.backgroundFrom = from
 	m.spawn = spawn
@@ -25,6 +26,8 @@ func (m *Machine) applyFlight(index uint64, f *Flight) {
 	m.spawn(m.applying.finish)
 }
 
+// applyAndLand applies a committed proposal on the calling goroutine, and passes it to the Host, which runs its
+// callbacks.
 func (m *Machine) applyAndLand(index uint64, f *Flight) {
 	f.results = m.apply(index, f.batches)
 	m.host.Land(f)

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// stalledHost holds up each proposal until the test receives it.
+// stalledHost is a Host whose Land blocks until the test receives the proposal from landed.
 type stalledHost struct {
 	Host
 	landed chan *Flight

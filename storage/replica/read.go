@@ -94,6 +94,7 @@ func lockForReading(dir string) (*directory, error) {
 func (f *Found) read(ctx context.Context, dir string, progress func(done, total int64)) error {
 	var identityErr error
 	f.Identity, identityErr = readIdentity(filepath.Join(dir, identityFile))
+
 	base, at, damage := readNewest(filepath.Join(dir, snapshotsDir), 0, f.State.Restore)
 	if damage != nil { // fall back to the previous snapshot: the log may have all entries since then
 		var err error
@@ -160,11 +161,12 @@ func (f *Found) apply(ctx context.Context, log *journal.Looked, base journal.Bas
 			f.Last, f.LastAt = e.Index, latestOf(batches, f.LastAt)
 		}
 		next += uint64(len(entries))
-		progress(total*int64(next-first)/int64(last+1-first), total)
+		progress(total*int64(next-first)/int64(last+1-first), total) // estimate the bytes from the share of entries
 	}
 	return nil
 }
 
+// batchesOf decodes the batches of a log entry. Raft's own entries have no batches.
 func batchesOf(e *raftpb.Entry) ([]*storage.Batch, error) {
 	if e.Type != raftpb.EntryNormal || len(e.Data) == 0 {
 		return nil, nil // an internal Raft entry, such as a membership change

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Read finds what Open finds, and changes not a byte.
+// Read finds the same transactions as Open, and does not change the directory.
 func TestRead(t *testing.T) {
 	for name, snapshot := range map[string]bool{"log": false, "snapshot and log": true} {
 		t.Run(name, func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestReadRefusesADirectoryInUse(t *testing.T) {
 	require.ErrorContains(t, err, "is not finished; start the server on it")
 }
 
-// What comes before the damage is found, and how much is lost.
+// Read returns the data before the damage, and reports how much is lost.
 func TestReadOfADamagedDirectory(t *testing.T) {
 	t.Run("log", func(t *testing.T) {
 		dir := written(t, 300, false)

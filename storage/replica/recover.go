@@ -87,8 +87,8 @@ func (s *Store) hearsLeader() bool {
 // and only be restarting.
 const recoveryTimeout = 2 * time.Minute
 
-// itsTurn reports whether a recovering node should adopt its lost vote now. lacks is the number of votes missing for a
-// majority; before and all are the results of survivors.
+// shouldAdoptVote reports whether a recovering node should adopt its lost vote now. missing is the number of votes
+// missing for a majority; recoveringAhead and allResponded are the results of querySurvivors.
 //
 // The recovering nodes whose names sort first supply the missing votes. For example, if one vote is missing and nodes a
 // and b are recovering, only a adopts its vote. Unless all nodes have responded, the node first waits for
@@ -97,10 +97,10 @@ func itsTurn(lacks, before int, all bool, waited time.Duration) bool {
 	return before < lacks && (all || waited > recoveryTimeout)
 }
 
-// survivors queries the configured nodes and the nodes that have connected to this node. Its results are:
-//   - with: the responses of the nodes that still have the log, the most up-to-date first
-//   - before: the number of other recovering nodes whose names sort before this node's name
-//   - all: whether every node has responded, including each voter that a response lists
+// querySurvivors queries the configured nodes and the nodes that have connected to this node. Its results are:
+//   - withLog: the responses of the nodes that still have the log, the most up-to-date first
+//   - recoveringAhead: the number of other recovering nodes whose names sort before this node's name
+//   - allResponded: whether every node has responded, including each voter that a response lists
 func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 	var nodes []Member
 	for _, p := range s.links.Peers() {
@@ -111,6 +111,7 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 			nodes = append(nodes, c.Member)
 		}
 	}
+
 	answered := map[string]bool{s.config.Cluster.Self: true}
 	for _, m := range nodes {
 		if answered[m.Name] {
@@ -128,6 +129,7 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 			with = append(with, theirs)
 		}
 	}
+
 	all = !slices.ContainsFunc(nodes, func(m Member) bool { return !answered[m.Name] })
 	for _, h := range with {
 		for name := range h.Voters {
@@ -138,11 +140,11 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 	return with, before, all
 }
 
-// majority computes how many votes the given surviving nodes lack to form a majority. It uses the first response that
-// lists the voters, and returns that response as says.
+// missingVotes computes how many votes the given surviving nodes lack to form a majority. It uses the first response
+// that lists the voters, and returns that response as source.
 //
-// If no response lists the voters, says is zero and lacks is 1. That can happen because a node joins the log before it
-// receives the notes that map the voters' ids to names.
+// If no response lists the voters, source is zero and missing is 1. That can happen because a node joins the log before
+// it receives the notes that map the voters' ids to names.
 func majority(nodes []links.Hello) (says links.Hello, lacks int) {
 	i := slices.IndexFunc(nodes, func(n links.Hello) bool { return len(n.Voters) > 0 })
 	if i < 0 {

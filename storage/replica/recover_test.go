@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// A node that has the log counts, even if it cannot tell yet who votes: who would vote in the place of a lost directory beside it could
-// undo what the two directories had decided.
+// A node that has the log counts toward the majority, even if it cannot list the voters yet. Otherwise a recovering
+// node would adopt a lost vote although two logs survive, and could undo decisions that these two nodes had committed.
 func TestWhoIsAMajority(t *testing.T) {
 	answer := func(name string, id uint64, voters map[string]uint64) links.Hello {
 		return links.Hello{Member: links.Member{Name: name}, ID: id, Log: "log", Voters: voters}
@@ -36,8 +36,8 @@ func TestWhoIsAMajority(t *testing.T) {
 	}
 }
 
-// Of five nodes three have lost their disks, and one is gone: two votes lack. With the third one, which has nothing either, the three could
-// elect one of them.
+// Three of five nodes have lost their disks, and a fourth node is down, so two votes are missing. Only two nodes may
+// adopt their lost votes. If the third node did too, the three empty nodes could elect a leader among themselves.
 func TestNoMoreTakeAVoteThanLack(t *testing.T) {
 	for before, takes := range []bool{true, true, false} {
 		require.False(t, itsTurn(2, before, false, time.Second), "the silent one may have its log")

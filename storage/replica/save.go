@@ -33,7 +33,7 @@ type Saved struct {
 	file *os.File
 	in   *bufio.Reader // positioned at the state, after the header
 	sum  hash.Hash64   // checksum of all bytes read so far
-	// closed is called by Close, and allows the store to delete the file.
+	// onClose is called by Close, and allows the store to delete the file.
 	closed func()
 }
 
@@ -98,7 +98,7 @@ func (p *peer) Content(m *raftpb.Snapshot) (io.ReadCloser, error) {
 	}{io.NewSectionReader(f.file, 0, math.MaxInt64), f}, nil // send the whole file, including header and checksum
 }
 
-// openSnapshot opens a snapshot file and reads its header. closed is called when the result is closed, or if opening
+// openSnapshot opens a snapshot file and reads its header. onClose is called when the result is closed, or if opening
 // fails.
 func openSnapshot(path string, closed func()) (*Saved, error) {
 	file, err := os.Open(path)
@@ -131,6 +131,7 @@ func (f *Saved) head() error {
 	if string(mark) != snapshotMark {
 		return fmt.Errorf("it does not begin with %q", snapshotMark)
 	}
+
 	millis, err := binary.ReadUvarint(f.in)
 	if err != nil {
 		return err
@@ -196,8 +197,8 @@ func readSnapshot(path string, restore func(io.Reader) error) (base journal.Base
 	return f.base, f.At, err
 }
 
-// readNewest calls readSnapshot on the newest snapshot in dir, after skipping the given number (but) of newer
-// snapshots. If there is no such snapshot, it returns zero values and no error.
+// readNewestSnapshot calls readSnapshot on the newest snapshot in dir, after leaving out the newest skip snapshots. If
+// there is no such snapshot, it returns zero values and no error.
 func readNewest(dir string, but int, restore func(io.Reader) error) (base journal.Base, at time.Time, err error) {
 	names, err := listSnapshots(dir)
 	names = names[min(but, len(names)):]

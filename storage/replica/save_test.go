@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// restoredFrom reads what Save wrote.
+// restoredFrom restores a snapshot from Save into a new in-memory store.
 func restoredFrom(t *testing.T, saved *Saved) *memory.Store {
 	t.Helper()
 	var content bytes.Buffer
@@ -26,7 +26,8 @@ func restoredFrom(t *testing.T, saved *Saved) *memory.Store {
 	return store
 }
 
-// The name of a snapshot may not be durable when a process is killed, and the log behind it goes once the store runs.
+// A process may be killed before the name of its snapshot is durable. The next start must sync the name, because the
+// running store drops the log entries that the snapshot covers.
 func TestAStartMakesItsSnapshotDurable(t *testing.T) {
 	config := small(written(t, 3, true))
 	config.syncNames = func(string) error { return io.ErrShortWrite }
@@ -34,7 +35,7 @@ func TestAStartMakesItsSnapshotDurable(t *testing.T) {
 	require.ErrorIs(t, err, io.ErrShortWrite)
 }
 
-// A backup has all steps that were acknowledged before it, and of the others the first ones.
+// A backup contains all Batches that were acknowledged before it began, and a prefix of the later Batches.
 func TestSaveWhileBatchesGoOn(t *testing.T) {
 	s := open(t, small(t.TempDir()))
 	var acknowledged atomic.Int64
@@ -72,7 +73,7 @@ func TestSaveWhileBatchesGoOn(t *testing.T) {
 	require.NoError(t, <-stopped)
 }
 
-// A start removes what a process that has ended had not finished, and not a snapshot that a person has put aside.
+// Open removes the unfinished snapshot files of an earlier process, but keeps a snapshot that an operator has renamed.
 func TestAStartRemovesOnlyPartsOfSnapshots(t *testing.T) {
 	config := small(t.TempDir())
 	s := open(t, config)
@@ -89,7 +90,8 @@ func TestAStartRemovesOnlyPartsOfSnapshots(t *testing.T) {
 	}
 }
 
-// What is being read is not removed, however many snapshots follow. Those do not stay: a slow backup would fill the disk.
+// A snapshot is not deleted while it is being read, however many snapshots follow. The later snapshots are deleted as
+// usual, because otherwise a slow backup would fill the disk.
 func TestSavedStaysUntilItIsRead(t *testing.T) {
 	config := small(t.TempDir())
 	s := open(t, config)
@@ -113,7 +115,8 @@ func TestSavedStaysUntilItIsRead(t *testing.T) {
 	}, time.Minute, time.Millisecond)
 }
 
-// The log has all since the snapshot before the newest, so the error says how to lose nothing.
+// The log has all entries since the second-newest snapshot. If the newest snapshot is damaged, the error therefore
+// advises moving it away, which loses no data.
 func TestADamagedSnapshotCanBeMovedAway(t *testing.T) {
 	config := small(t.TempDir())
 	s := open(t, config)

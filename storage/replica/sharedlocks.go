@@ -39,8 +39,8 @@ func tracksReads(p links.Peer) bool      { return p.TracksReads }
 func readsSharedLocks(p links.Peer) bool { return p.SharedLocks }
 func readsLockGroups(p links.Peer) bool  { return p.LockGroups }
 
-// allMembers reports whether every member has announced support for a feature. The predicate reads tests one node for
-// that feature.
+// allMembersSupport reports whether every member has announced support for a feature. The predicate supports tests one
+// node for that feature.
 func (v *View) allMembers(reads func(links.Peer) bool) bool {
 	for _, m := range v.members() {
 		if !slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.Name == m.Name && reads(p) }) {
@@ -50,8 +50,8 @@ func (v *View) allMembers(reads func(links.Peer) bool) bool {
 	return len(v.Wanted) > 0
 }
 
-// downgraded reports whether some node is known to lack a feature, according to the predicate reads. That node would
-// stop at the first entry in a format that it cannot decode.
+// anyNodeLacks reports whether some node is known to lack a feature, according to the predicate supports. That node
+// would stop at the first entry in a format that it cannot decode.
 func (v *View) downgraded(reads func(links.Peer) bool) bool {
 	return slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.ID != 0 && !reads(p) })
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// olderNode is a connection to a node that does not announce a feature.
+// olderNode wraps a connection, and hides a feature in the other node's handshake, as if that node ran an older
+// release.
 type olderNode struct {
 	net.Conn
 	feature []byte
@@ -43,7 +44,7 @@ func testUpgrade(t *testing.T, feature, note string, granted func(storage.Store)
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
 	var upgraded atomic.Bool
 	for i, n := range c {
-		// Each takes one other for an older node, as any may lead.
+		// Any node may become the leader, so each node sees one of its peers as an older node.
 		n.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			nc, err := new(net.Dialer).DialContext(ctx, network, address)
 			if err == nil && address == c[(i+1)%len(c)].Address && !upgraded.Load() {
@@ -76,7 +77,7 @@ func testUpgrade(t *testing.T, feature, note string, granted func(storage.Store)
 			err = c.leader(t).get().Apply(t.Context(), b)
 			return !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrUnknown)
 		})
-		if errors.Is(err, storage.ErrMoved) { // by an earlier attempt
+		if errors.Is(err, storage.ErrMoved) { // an earlier attempt has applied the Batch
 			return nil
 		}
 		return err

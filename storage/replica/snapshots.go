@@ -59,8 +59,9 @@ type pendingSnapshot struct {
 // space.
 const snapshotRetryDelay = time.Minute
 
-// snapshot captures the current state, which ends at the entry base, and writes it to a file in the background. When
-// the file is complete, the log is compacted. It must be called on the Raft loop, and only while s.writing is nil.
+// startSnapshot captures the current state, which ends at the entry base, and writes it to a file in the background.
+// When the file is complete, the log is compacted. It must be called on the Raft loop, and only while
+// s.snapshotInProgress is nil.
 func (s *Store) snapshot(base journal.Base) {
 	grown := s.bytesSinceSnapshot
 	at := time.Now()
@@ -68,6 +69,7 @@ func (s *Store) snapshot(base journal.Base) {
 	if latest := content.Latest(); s.leads.Load() == nil && latest > 0 {
 		at = time.UnixMilli(latest) // a follower's state may be old: the cluster may have moved on without it
 	}
+
 	w := &pendingSnapshot{done: make(chan struct{})}
 	s.writing = w
 	s.running.Go(func() {
@@ -104,10 +106,10 @@ const snapshotRest = 2 * time.Millisecond
 // throttledWriter writes a snapshot slowly, and aborts it before it uses up the disk space that the log needs.
 type throttledWriter struct {
 	to io.Writer
-	// rest pauses after each write.
+	// pause is called after each write.
 	rest func()
 	dir  string
-	// keeps is the number of bytes that must stay free on the disk.
+	// minFreeBytes is the number of bytes that must stay free on the disk.
 	keeps int64
 	// unchecked counts the bytes written since free space was last checked.
 	unchecked int
@@ -130,8 +132,8 @@ func (w *throttledWriter) Write(b []byte) (int, error) {
 	return w.to.Write(b)
 }
 
-// writeSnapshot durably writes a snapshot file whose last entry is base. content writes the state, and at is the time
-// of that state.
+// writeSnapshot durably writes a snapshot file whose last entry is base. writeState writes the state, and at is the
+// time of that state.
 func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.Writer) error) error {
 	path := filepath.Join(dir, snapshotName(base))
 	file, err := os.Create(path + unfinished)
@@ -266,8 +268,8 @@ func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
 	return nil
 }
 
-// check decodes a received snapshot into a.state. It returns an error if the file is damaged, or does not end with the
-// announced entry. Only one snapshot is decoded at a time.
+// decodeReceived decodes a received snapshot into received.state. It returns an error if the file is damaged, or does
+// not end with the announced entry. Only one snapshot is decoded at a time.
 func (s *Store) check(a *receivedSnapshot) error {
 	s.arriving.Lock()
 	defer s.arriving.Unlock()

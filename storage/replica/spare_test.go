@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// The log goes on in it where others have filled the disk.
+// The log can continue in the spare file when other programs have filled the disk.
 func TestALogHasASpareFile(t *testing.T) {
 	config := small(inMemory(t))
 	config.ReserveBytes = 1
@@ -34,7 +34,8 @@ func TestALogHasASpareFile(t *testing.T) {
 	require.FileExists(t, spare)
 }
 
-// It must be that of the node alone when the disk has no room for another file.
+// When the disk has no room for another file, the identity file is overwritten in place. The result must be readable as
+// the same identity.
 func TestAnIdentityIsWrittenInItsPlace(t *testing.T) {
 	dir := written(t, 1, false)
 	path := filepath.Join(dir, identityFile)

@@ -20,7 +20,7 @@ type Member = links.Member
 // clusterStatus holds this node's latest knowledge of its cluster, and lets goroutines wait for it to change.
 type clusterStatus struct {
 	mu sync.Mutex
-	// now is the latest Raft status: term, leader and members.
+	// raft is the latest Raft status: term, leader and members.
 	now quorum.Standing
 	// view is the latest View. currentView returns copies that share its maps and slices, so these must not be
 	// modified.
@@ -34,8 +34,8 @@ func (s *clusterStatus) wake() {
 	s.changed = make(chan struct{})
 }
 
-// await waits until holds returns true, ctx ends, or the store fails or closes. It calls holds with the status locked,
-// first immediately and then whenever the status changes.
+// await waits until condition returns true, ctx ends, or the store fails or closes. It calls condition with the status
+// locked, first immediately and then whenever the status changes.
 func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) error {
 	for {
 		s.status.mu.Lock()
@@ -66,7 +66,7 @@ func (s *Store) pause(d time.Duration) bool {
 	}
 }
 
-// Stands implements quorum.World.
+// Stands implements quorum.World. Raft calls it with the node's new status, which may begin or end a leadership.
 func (w *nodeHost) Stands(now quorum.Standing) {
 	s := (*Store)(w)
 	s.Follow(now)
@@ -74,12 +74,12 @@ func (w *nodeHost) Stands(now quorum.Standing) {
 	s.status.now = now
 	s.status.wake()
 	s.status.mu.Unlock()
-	s.currentView()
+	s.currentView() // refreshes the cached view
 }
 
 // currentView builds a fresh View of the cluster, and caches it in s.status. It also updates the flags for features
-// that all nodes must support (see sharedlocks.go). It reads all notes about the cluster, so call it at most a few
-// times a second.
+// that all nodes must support (see features.go). It reads all notes about the cluster, so call it at most a few times a
+// second.
 func (s *Store) currentView() View {
 	if s.links == nil {
 		return View{}
@@ -89,6 +89,7 @@ func (s *Store) currentView() View {
 	now := &s.status.now
 	c := s.config.Cluster
 	v := View{Self: c.Self, Wanted: c.Members, Names: map[uint64]string{}, Now: now.Members}
+
 	// Read the notes from memory, and only after the Raft status: if the status shows this node as the leader, it has
 	// applied the whole log.
 	members, _ := s.state.Notes(context.Background(), noteMember)
@@ -108,6 +109,8 @@ func (s *Store) currentView() View {
 		}
 	}
 	v.peers = append(s.links.Peers(), links.Peer{Member: c.self(), ID: s.Identity().number(), SharedLocks: true, LockGroups: true, TracksReads: true})
+
+	// A feature is enabled only if the log records that all nodes support it, and no node is known to lack it now.
 	v.sharingNoted = s.state.Note(noteSharedLocks, "") != ""
 	v.groupsNoted = s.state.Note(noteLockGroups, "") != ""
 	v.readsNoted = s.state.Note(noteTracksReads, "") != ""

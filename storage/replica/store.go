@@ -42,7 +42,7 @@ type Config struct {
 	// Observer, if not nil, is notified as the log is applied.
 	Observer Observer
 
-	// fills is set by Fill. The directory must be empty, and stays unusable until Fill has finished.
+	// filling is set by Fill. The directory must be empty, and stays unusable until Fill has finished.
 	fills bool
 	// wrapDisk lets tests inject faults into the log's files.
 	wrapDisk func(journal.Disk) journal.Disk
@@ -96,32 +96,32 @@ type Store struct {
 	hasLeader atomic.Bool
 	callers   callers
 	status    clusterStatus
-	// stays is the clock time until which this node keeps leading although its disk is nearly full: see
+	// noStepDownUntil is the clock time until which this node keeps leading although its disk is nearly full: see
 	// stepDownCooldown.
 	stays atomic.Int64
 
-	// The fields of this group belong to the Raft loop. answers passes completed proposals from the loop to the
+	// The fields of this group belong to the Raft loop. completed passes completed proposals from the loop to the
 	// goroutine that runs their callbacks.
 	answers chan *Flight
 	writing *pendingSnapshot // the snapshot that is being written, or nil
-	// postponed is the clock time before which the loop does not retry a snapshot that failed for lack of space.
+	// snapshotRetryAt is the clock time before which the loop does not retry a snapshot that failed for lack of space.
 	postponed time.Duration
-	// arrived holds the snapshots from other nodes that wait to be installed.
+	// receivedSnapshots holds the snapshots from other nodes that wait to be installed.
 	arrived []receivedSnapshot
 
 	readers readers // open readers of snapshot files
-	// arriving ensures that only one received snapshot is decoded at a time.
+	// decodeSnapshotMu ensures that only one received snapshot is decoded at a time.
 	arriving sync.Mutex
 	done     chan struct{} // in Lend mode, closed when the copy is done
 	returned sync.Once
 	stopping chan struct{} // closed by Close
 	ended    chan struct{} // closed when the loop has ended
-	// failed is closed at the first storage error, after that error has been stored in cause.
+	// failed is closed at the first storage error, after that error has been stored in failure.
 	failed  chan struct{}
 	failing sync.Once
 	cause   error
-	running sync.WaitGroup
-	close   func() error // calls end, once
+	running sync.WaitGroup // the background goroutines, for which Close waits
+	close   func() error   // calls shutdown, once
 }
 
 var (
@@ -164,6 +164,7 @@ func Open(config Config) (*Store, error) {
 	if err := s.open(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the store in %s: %w", config.Dir, config.advise(err)), s.release())
 	}
+
 	if config.Cluster != nil {
 		s.recovering.Store(config.Cluster.Recover && s.log.Last() == 0)
 		s.links = links.New((*peer)(s), config.Cluster.Dial, config.Logger)
@@ -190,6 +191,7 @@ func Open(config Config) (*Store, error) {
 			s.answers <- &Flight{machine: s.Machine, requests: []*Request{r}, err: s.notLeading()}
 		}
 	})
+
 	if config.Cluster == nil {
 		_, err = s.Lead(context.Background())
 		if err != nil {
@@ -223,7 +225,7 @@ func (c *Config) advise(err error) error {
 // Identity returns this node's identity.
 func (s *Store) Identity() Identity { return s.dir.identity() }
 
-// open loads the newest snapshot, opens the log, and checks that the two fit together.
+// openData loads the newest snapshot, opens the log, and checks that the two fit together.
 func (s *Store) open() (err error) {
 	if o := s.config.Observer; o != nil {
 		o.Open()
@@ -263,7 +265,7 @@ func (s *Store) open() (err error) {
 	return nil
 }
 
-// release closes the resources that open has acquired, and unlocks the directory.
+// release closes the resources that openData has acquired, and unlocks the directory.
 func (s *Store) release() error {
 	s.observer.Close()
 	err := s.state.Close()

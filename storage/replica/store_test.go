@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 	leaks.VerifyTestMain(m)
 }
 
-// Segments and snapshots are small, so that the suite goes through many of them.
+// The conformance suite runs with small segments and frequent snapshots, so that it exercises many of both.
 func TestConformance(t *testing.T) {
 	storetest.Run(t, func(t *testing.T) storetest.Factory {
 		dir := t.TempDir()

@@ -43,6 +43,7 @@ type View struct {
 	readsNoted   bool // the log has noteTracksReads
 }
 
+// wants reports whether operators want the named node in the cluster.
 func (v *View) wants(name string) bool {
 	return slices.ContainsFunc(v.Wanted, func(m Member) bool { return m.Name == name })
 }
@@ -114,6 +115,7 @@ func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 			name(id, m.Name)
 		}
 	}
+
 	if !v.readsNoted && v.allMembers(tracksReads) {
 		notes = append(notes, storage.Note{Kind: noteTracksReads, Value: "1"})
 	}
@@ -171,6 +173,8 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 	change := func(kind raftpb.ConfChangeType, id uint64) {
 		changes = append(changes, raftpb.ConfChangeSingle{Type: kind, NodeID: id})
 	}
+
+	// Add each wanted node that responds and is not yet a voter: first as a learner, later as a voter.
 	coming := false
 	for _, m := range v.Wanted {
 		id, answers := v.Answers[m.Name]

@@ -12,10 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// The state is the same as that of a node alone; what differs is the way to it.
+// A cluster has the same state machine as a standalone node. Only the path of requests to that state differs.
 func TestConformanceOfACluster(t *testing.T) {
 	storetest.Run(t, func(t *testing.T) storetest.Factory {
-		t.Parallel() // each waits for an election
+		t.Parallel() // each subtest waits for an election
 		c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
 		election := 4 * time.Second // the tests of Submit and Stats need one leader until the store is opened again
 		return storetest.Factory{Durable: true, Open: func(t *testing.T) storage.Store {
@@ -26,7 +26,7 @@ func TestConformanceOfACluster(t *testing.T) {
 			election = time.Second
 			w := &whole{t: t, nodes: c}
 			w.leader.Store(c.leader(t).get())
-			eventually(t, "the leader has written who takes part", func() bool { // some time after it has begun to lead
+			eventually(t, "the leader has written who takes part", func() bool { // this happens some time after the election
 				notes, err := w.Notes(t.Context(), "cluster directory")
 				return err == nil && len(notes) == len(c)
 			})
@@ -35,7 +35,8 @@ func TestConformanceOfACluster(t *testing.T) {
 	}, storetest.EachMethod...)
 }
 
-// whole is a cluster as one store: if the lead moves, which it may at any time on a busy machine, the next leader is asked.
+// clusterStore presents a cluster as one store. If the leader changes, which can happen at any time on a busy machine,
+// it repeats the request on the new leader.
 type whole struct {
 	t      *testing.T
 	nodes  cluster
@@ -60,7 +61,7 @@ func (w *whole) Apply(ctx context.Context, b *storage.Batch) error {
 	return w.do(ctx, func(s *replica.Store) error {
 		err := s.Apply(ctx, b)
 		if doubted && errors.Is(err, storage.ErrMoved) {
-			return nil // by the earlier attempt
+			return nil // an earlier attempt has applied the Batch
 		}
 		doubted = doubted || errors.Is(err, storage.ErrLeadLost)
 		return err

@@ -42,7 +42,7 @@ func Wanted(b *storage.Batch) (wanted []storage.RowKey, err error) {
 }
 
 // Held returns the rows that a transaction has locked. Each row is mapped to the id of the first branch that locks it.
-// Each row key is passed through the function as, which lets a store normalize keys that it treats as equal.
+// Each row key is passed through normalize, which lets a store unify keys that it treats as equal.
 func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
 	var held map[storage.RowKey]int64
 	for i := range s.Branches {

@@ -13,15 +13,15 @@ import (
 type Counts struct {
 	// Batches counts the applied Batches, and Entries counts the writes that carried them.
 	Batches, Entries atomic.Uint64
-	// known caches the last successful result of the query in Stats.
+	// lastStats caches the last successful result of the query in Stats.
 	known atomic.Pointer[storage.Stats]
 }
 
 // countTimeout limits a query for statistics, because the clients that request them give up soon.
 const countTimeout = 3 * time.Second
 
-// Stats calls ask to query the server for statistics, and adds the counters of c. If the store is not ready, it allows
-// only a tenth of the timeout. If ask fails, Stats uses the last successful result.
+// Stats calls query to get statistics from the server, and adds the counters of c. If the store is not ready, it allows
+// only a tenth of the timeout. If query fails, Stats uses the last successful result.
 func (c *Counts) Stats(timeout time.Duration, ready bool, ask func(context.Context) (storage.Stats, error)) storage.Stats {
 	timeout = min(timeout, countTimeout)
 	if !ready {

@@ -17,7 +17,8 @@ type Damages struct {
 	logger *slog.Logger
 
 	mu sync.Mutex
-	// told maps each damaged transaction to the text of its last error, so that the same error is logged only once.
+	// lastError maps each damaged transaction to the text of its last error, so that the same error is logged only
+	// once.
 	told map[string]string
 }
 

@@ -66,7 +66,7 @@ type Node struct {
 	mu sync.Mutex
 	// live lists all nodes that hold a worker id, sorted by that id.
 	live []storage.Node
-	// trouble is the error of the last renewal, or nil if it succeeded.
+	// renewErr is the error of the last renewal, or nil if it succeeded.
 	trouble error
 	// err is the error with which the node has failed permanently, or nil.
 	err error
@@ -188,6 +188,8 @@ func (n *Node) Hold(ctx context.Context) {
 	}
 }
 
+// renewAndTend renews the lease, and then runs the store's maintenance. Together they may take at most one lease
+// period.
 func (n *Node) renew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Lease)
 	defer cancel()

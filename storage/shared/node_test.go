@@ -16,17 +16,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// list is the nodes of a store; seat is one node's way to it.
+// fakeRegistry is an in-memory registry of nodes. It maps worker ids to addresses.
 type list struct {
-	sync.Mutex // for all that a test changes while nodes run
+	sync.Mutex // guards all fields that a test changes while nodes run
 	nodes      map[int]string
 }
 
+// fakeLeases implements Leases for one node of a fakeRegistry.
 type seat struct {
 	*list
 	address string
 	node    *Node
-	err     error // of Renew
+	err     error // the result of Renew
 	tended  int
 }
 
@@ -59,7 +60,7 @@ func (s *seat) Renew(context.Context) error {
 	return s.err
 }
 
-// fail sets the answer of Renew.
+// fail sets the error that Renew returns.
 func (s *seat) fail(err error) {
 	s.Lock()
 	defer s.Unlock()
@@ -95,8 +96,8 @@ func (l *list) join(t *testing.T, address string) (*seat, error) {
 	return s, s.node.Join(t.Context())
 }
 
-// Nodes have worker ids of their own, and each transaction has one of them that looks after
-// it. Two with one address exclude each other.
+// Each node gets a different worker id, and exactly one node is responsible for each transaction. A node cannot join
+// while another node has its address.
 func TestNodesShareTheWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &list{nodes: make(map[int]string)}
@@ -129,7 +130,7 @@ func TestNodesShareTheWork(t *testing.T) {
 	})
 }
 
-// late is a seat at which another node with the same address sits down in the same moment.
+// racingLeases simulates another node with the same address, which registers at the same moment as this node.
 type late struct{ *seat }
 
 func (l late) Take(ctx context.Context, worker int) (bool, error) {
@@ -140,7 +141,8 @@ func (l late) Take(ctx context.Context, worker int) (bool, error) {
 	return taken, err
 }
 
-// Two nodes with one address that start at once do not both serve: neither would give orders to the other's clients.
+// Two nodes with the same address that start at the same time must not both run. Neither node would send phase-two
+// requests to the other node's clients.
 func TestTwoNodesWithOneAddressStartAtOnce(t *testing.T) {
 	s := &seat{list: &list{nodes: make(map[int]string)}, address: "one:1"}
 	n := NewNode(Config{Server: "the list", Address: s.address, Lease: time.Second, Logger: slog.New(slog.DiscardHandler)}, late{s})
@@ -149,8 +151,8 @@ func TestTwoNodesWithOneAddressStartAtOnce(t *testing.T) {
 	require.ErrorContains(t, err, "another coordinator with the address one:1")
 }
 
-// A node that cannot renew its lease is not ready, and goes on when it can; one whose place
-// another has is at its end.
+// A node that cannot renew its lease is not ready, and becomes ready again after a successful renewal. A node whose
+// lease another node has taken fails permanently.
 func TestALeaseIsHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := (&list{nodes: make(map[int]string)}).join(t, "one:1")

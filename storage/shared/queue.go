@@ -50,13 +50,13 @@ const stalledAfter = 100 * time.Millisecond
 type Queue[R any] struct {
 	limits Limits[R]
 	mu     sync.Mutex
-	// filled is signaled when a writer may be able to take requests.
+	// mayTake is signaled when a writer may be able to take requests.
 	filled  sync.Cond
 	waiting []R
-	// writing counts the busy writers, except those that have taken longer than stalledAfter.
+	// busyWriters counts the busy writers, except those that have taken longer than stalledAfter.
 	writing int
 	closed  bool
-	// enough, if not nil, is closed when at least gathered requests are waiting. Gather waits for it.
+	// gatherDone, if not nil, is closed when at least gatherTarget requests are waiting. Gather waits for it.
 	enough   chan struct{}
 	gathered int
 	// behind is the result of Behind, in nanoseconds.
@@ -111,6 +111,7 @@ func (q *Queue[R]) Serve(write func([]R)) {
 		if len(requests) == 0 {
 			return
 		}
+		// releaseWriter runs exactly once: from the timer if the write stalls, and otherwise after the write.
 		late := time.AfterFunc(stalledAfter, q.done)
 		began := time.Now()
 		write(requests)
@@ -130,7 +131,7 @@ func (q *Queue[R]) measure(written int, took time.Duration) {
 }
 
 // take waits for a group of requests, and removes it from the queue. An empty result means that the queue is closed and
-// empty. After any other result, the caller must call done.
+// empty. After any other result, the caller must call releaseWriter.
 func (q *Queue[R]) take() []R {
 	q.mu.Lock()
 	defer q.mu.Unlock()

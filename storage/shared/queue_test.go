@@ -13,13 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// numbers are requests whose size is themselves.
+// newIntQueue returns a queue of integers, in which the size of each request is its value.
 func numbers(beside int) *Queue[int] {
 	return NewQueue(Limits[int]{Requests: 4, Size: 100, Of: func(n int) int { return n }, Beside: beside})
 }
 
-// What waits goes together up to the limits, in order; a large one goes all the same. After
-// Close the writers end with what is there.
+// Waiting requests are grouped in order, up to the limits. A request that exceeds the size limit is still written.
+// After Close, the writers finish the queued requests and return.
 func TestRequestsGoTogether(t *testing.T) {
 	q := numbers(0)
 	for _, n := range []int{1, 2, 3, 4, 5, 99, 500, 7} {
@@ -34,8 +34,7 @@ func TestRequestsGoTogether(t *testing.T) {
 	require.True(t, q.Idle())
 }
 
-// A second writer takes requests only when there are enough of them, or when the first one
-// takes long.
+// A second writer takes requests only when enough requests are waiting, or when the first writer has stalled.
 func TestAWriterBesideAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := numbers(3)
@@ -76,7 +75,8 @@ func TestAWriterBesideAnother(t *testing.T) {
 	})
 }
 
-// Gather ends when those that were answered are back, when its time is over, or with Close.
+// Gather returns when the expected number of requests has arrived, when its timeout expires, or when the queue is
+// closed.
 func TestGather(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := numbers(0)
@@ -104,7 +104,7 @@ func TestGather(t *testing.T) {
 	})
 }
 
-// Who waits for a Batch learns its outcome, or that it is not known when the time is over.
+// Apply returns the outcome of the Batch, or storage.ErrUnknown if the context ends while it waits.
 func TestApply(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	answer := func(_ *storage.Batch, done func(error)) error { go done(storage.ErrMoved); return nil }
@@ -116,7 +116,7 @@ func TestApply(t *testing.T) {
 	require.ErrorIs(t, Apply(ctx, nil, silent), storage.ErrUnavailable, "it was not begun")
 }
 
-// Writers are behind only with what they cannot take at once, however slow they are.
+// Behind counts only the requests that do not fit into the next group, however slow the writers are.
 func TestHowFarWritersAreBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := numbers(0)

@@ -65,7 +65,7 @@ func (r Reads) LastID(ctx context.Context) (int64, error) {
 	return s.LastID(ctx)
 }
 
-// ReadsOf returns Reads that delegate to the store returned by present.
+// ReadsOf returns Reads that delegate to the store returned by currentStore.
 func ReadsOf[S storage.Store](present func() (S, error)) Reads {
 	return func() (storage.Store, error) {
 		s, err := present()

@@ -15,7 +15,7 @@ type Swaps struct{ busy chan struct{} }
 // NewSwaps returns Swaps for one store.
 func NewSwaps() Swaps { return Swaps{make(chan struct{}, 1)} }
 
-// Swap writes n with submit if the note's current value, which now returns, is old. If the note already has the new
+// Swap writes n with submit if the note's value, as returned by currentValue, is old. If the note already has the new
 // value, Swap succeeds without writing. If it has any other value, Swap returns storage.ErrMoved.
 func (w Swaps) Swap(ctx context.Context, old string, n storage.Note, now func() (string, error), submit func(*storage.Batch, func(error)) error) error {
 	select {

@@ -50,7 +50,8 @@ func (e explained) Is(target error) bool {
 func loginFailed(err error) bool {
 	number := sqlerr.MySQLNumber(err)
 	state := sqlerr.SQLState(err)
-	return number == 1045 || number == 1698 || state == "28P01" || state == noHBAEntry
+	return number == 1045 || number == 1698 || // MySQL: access denied, with or without a password
+		state == "28P01" || state == noHBAEntry // PostgreSQL: invalid password, or no entry in pg_hba.conf
 }
 
 // noHBAEntry is PostgreSQL's error code for a connection that matches no entry of pg_hba.conf. A possible cause is an
@@ -105,17 +106,17 @@ func (d *dialect) advice(err error) string {
 
 func adviceMySQL(number uint16, d *dialect) string {
 	switch number {
-	case 3159:
+	case 3159: // the server requires TLS
 		return adviceTLS
-	case 1049:
+	case 1049: // unknown database
 		return adviceDatabase
 	case 1044:
 		// Access denied. MySQL also returns this for a database that does not exist, so as not to reveal which
 		// databases exist.
 		return "correct the database's name in store.db.url, or " + adviceRights(d)
-	case 1142, 1143, 1227:
+	case 1142, 1143, 1227: // missing privilege for a table, a column or an operation
 		return adviceRights(d)
-	case 1040, 1203, 1226:
+	case 1040, 1203, 1226: // too many connections, for the server or for this user
 		return "the database has no connection to give: raise its max_connections, or lower store.db.connections"
 	}
 	return ""
@@ -123,13 +124,13 @@ func adviceMySQL(number uint16, d *dialect) string {
 
 func advicePostgreSQL(code string, d *dialect) string {
 	switch code {
-	case "3D000":
+	case "3D000": // unknown database
 		return adviceDatabase
-	case "3F000":
+	case "3F000": // unknown schema
 		return "create the schema, or correct currentSchema in store.db.url"
-	case "42501":
+	case "42501": // missing privilege
 		return adviceRights(d)
-	case "53300":
+	case "53300": // too many connections
 		return "the database has no connection to give: raise its max_connections, or lower store.db.connections"
 	}
 	return ""

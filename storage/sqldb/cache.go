@@ -13,7 +13,7 @@ const maxCached = 100_000
 //
 // A Java coordinator does not increment revisions, so nothing is cached while one is present.
 type recordCache struct {
-	// foreign reports whether a Java coordinator is present.
+	// javaPresent reports whether a Java coordinator is present.
 	foreign func() bool
 
 	mu      sync.Mutex

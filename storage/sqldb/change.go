@@ -16,39 +16,40 @@ import (
 // change lists the rows that a group must insert, update and delete. group.change computes it, and write.go turns it
 // into SQL. Each list is sorted by key, so that all nodes take the database's locks in the same order.
 type change struct {
-	// begun holds the new transactions. moved holds the existing transactions whose row in global_table changes, and
-	// touched holds the changed transactions whose row in global_table stays the same.
+	// begun holds the new transactions. updated holds the existing transactions whose row in global_table changes.
+	// companionOnly holds the transactions for which only the companion row in qiao_global changes.
 	begun, moved, touched []*record
 	// ended holds the transactions that finish.
 	ended []ended
-	// added holds the new branches.
+	// addedBranches holds the new branches.
 	added []branchRow
 	other []branchRow // branches whose row in branch_table changes
 	held  []branchRow // branches whose locked flag in qiao_branch is rewritten
 	gone  []int64     // ids of removed branches
-	// taken holds the row locks to insert.
+	// newLocks holds the row locks to insert.
 	taken []lockRow
-	// unlocked lists the XIDs of the transactions that release all their locks. unlockedBranches lists the branches
-	// that release their locks while their transaction keeps other locks.
+	// unlockedXIDs lists the transactions that release all their locks. unlockedBranches lists the branches that
+	// release their locks while their transaction keeps other locks.
 	unlocked         []string
 	unlockedBranches []int64
-	// turned lists the XIDs of the transactions that begin to roll back. Their locks are marked as rolling back, as
-	// Java does.
+	// rollbackStarted lists the XIDs of the transactions that begin to roll back. Their locks are marked as rolling
+	// back, as Java does.
 	turned []string
-	// frees and marks are used only if more than manyRows locks are affected. They list the branches whose locks are
-	// deleted, and the branches whose locks are marked as rolling back. Each inner slice gets a statement of its own.
+	// unlockChunks and markChunks are used only if more than manyRows locks are affected. They list the branches whose
+	// locks are deleted, and the branches whose locks are marked as rolling back. Each inner slice gets a statement of
+	// its own.
 	frees, marks [][]int64
 	ids          map[int64]int64 // the latest id used, by worker id
 	notes        []storage.Note
 }
 
-// ended describes a finished transaction, for which a tombstone is written.
+// finishedTx describes a finished transaction, for which a tombstone is written.
 type ended struct {
 	xid string
 	id  int64
 	storage.Tombstone
-	// lived is true if the transaction has a row in global_table. It is false if the transaction begins and ends in the
-	// same group.
+	// hasRow is true if the transaction has a row in global_table. It is false if the transaction begins and ends in
+	// the same group.
 	lived bool
 }
 
@@ -68,7 +69,7 @@ type lockRow struct {
 	// id is the id of the holding transaction.
 	id     int64
 	branch int64
-	// rolls is true if that transaction is rolling back.
+	// rollingBack is true if that transaction is rolling back.
 	rolls bool
 }
 
@@ -101,12 +102,14 @@ func (g *group) change() *change {
 		}
 	}
 	c.locks(was, is, g.untouched)
+
 	for i, b := range g.batches {
 		if g.results[i] == nil {
 			c.usedIDs(b)
 			c.notes = append(c.notes, b.Notes...)
 		}
 	}
+
 	slices.SortFunc(c.added, branchOrder)
 	slices.SortFunc(c.other, branchOrder)
 	slices.SortFunc(c.held, branchOrder)
@@ -116,8 +119,8 @@ func (g *group) change() *change {
 
 func branchOrder(a, b branchRow) int { return cmp.Compare(a.ID, b.ID) }
 
-// transaction adds a changed transaction to the list that matches its change: ended, begun, touched or moved. If its
-// rollback begins, it is also added to turned.
+// addTransaction adds a changed transaction to the list that matches its change: finished, begun, companionOnly or
+// updated. If its rollback begins, it is also added to rollbackStarted.
 func (c *change) transaction(g *group, x string, before, after *record) {
 	switch {
 	case after.Finished():
@@ -129,6 +132,7 @@ func (c *change) transaction(g *group, x string, before, after *record) {
 	case before.overwritten == protocol.StatusUnKnown && sameRow(&before.Global, &after.Global):
 		c.touched = append(c.touched, after)
 	default:
+		// Find out whether the status is the only column that changes.
 		was := before.Global
 		was.Status = after.Global.Status
 		after.statusOnly = sameRow(&was, &after.Global)
@@ -154,9 +158,9 @@ func (g *group) tombstone(x string) storage.Tombstone {
 	}
 }
 
-// branches records which branches of transaction x were added, changed or removed. It also sets after.freed.
+// diffBranches records which branches of transaction x were added, changed or removed. It also sets after.allUnlocked.
 func (c *change) branches(x string, before, after *record) {
-	old := before.Branches // remaining branches keep their order, and new branches follow them
+	old := before.Branches // the branches not yet compared; surviving branches keep their order, and new branches follow them
 	after.freed = !slices.ContainsFunc(after.Branches, func(b storage.Branch) bool { return b.Locked })
 	for i := range after.Branches {
 		b := &after.Branches[i]
@@ -174,6 +178,8 @@ func (c *change) branches(x string, before, after *record) {
 		if was.Status != b.Status || was.ApplicationData != b.ApplicationData {
 			c.other = append(c.other, row())
 		}
+		// While allUnlocked is set, it overrides the branches' locked flags, which may then be stale. So when it is
+		// cleared, all flags must be written again.
 		if !after.freed && (before.freed || was.Locked != b.Locked) {
 			c.held = append(c.held, row())
 		}
@@ -195,13 +201,15 @@ func (g *group) locksOf(rows map[rowOwner]lockRow, x string, r *record, holders 
 	}
 }
 
-// locks compares the row locks before (was) and after (is), and records which transactions and branches release their
+// diffLocks compares the row locks before and after the group. It records which transactions and branches release their
 // locks, and which locks are inserted. A row that moves to another branch is both released and inserted.
 func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	keeps := make(map[string]bool)
 	for _, row := range is {
 		keeps[row.xid] = true
 	}
+
+	// Find the locks to delete. They are deleted by XID if their transaction keeps no lock, and otherwise by branch.
 	ends := make(map[string]struct{})
 	branches := make(map[int64]struct{})
 	for _, e := range c.ended {
@@ -210,7 +218,7 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	for key, row := range was {
 		now, held := is[key]
 		switch {
-		case held && now.branch == row.branch:
+		case held && now.branch == row.branch: // the lock is unchanged
 		case keeps[row.xid] || untouched[row.xid] > 0:
 			branches[row.branch] = struct{}{}
 		default:
@@ -226,6 +234,9 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	if c.marks != nil {
 		c.turned = nil
 	}
+
+	// Insert the locks that are new, that move to another branch, or that are deleted along with their branch's other
+	// locks.
 	for _, key := range slices.SortedFunc(maps.Keys(is), rowOwnerOrder) {
 		now := is[key]
 		old, held := was[key]
@@ -293,7 +304,7 @@ func (c *change) usedIDs(b *storage.Batch) {
 
 // stockFingerprint hashes the part of a transaction that another coordinator may change in Seata's own ("stock")
 // tables: the status, and each branch's id, status and application data. Qiao stores the hash with every write
-// (record.left). If the tables later give a different hash, another program has written to them.
+// (record.fingerprint). If the tables later give a different hash, another program has written to them.
 func (r *record) stockFingerprint() int64 {
 	h := fnv.New64a()
 	text := strconv.AppendInt(nil, int64(r.Global.Status), 10)

@@ -12,10 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// long has each test run on every database.
+// long makes each test run on every database.
 var long = flag.Bool("long", false, "run each test on MariaDB and on MySQL, also where one of the two is enough")
 
-// databases are those that the suites run on. dsn returns an empty database.
+// databases lists the databases on which the suites run. dsn returns the DSN of an empty database.
 var databases = map[string]struct {
 	kind string
 	dsn  func(t testing.TB) string
@@ -29,8 +29,8 @@ func TestConformance(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) { conform(t, cfg) })
 }
 
-// conform runs the suite, or a part of it, on one database, whose tables it makes first and
-// empties for each subtest.
+// conform runs the conformance suite, or the named parts of it, on one database. It creates the tables first, and
+// empties them for each subtest.
 func conform(t *testing.T, cfg Config, only ...string) {
 	t.Helper()
 	require.NoError(t, open(t, cfg).Close())

@@ -33,8 +33,8 @@ func (s *Store) recheckDamaged(ctx context.Context) error {
 	return nil
 }
 
-// damaged wraps a validation error of a transaction's rows in storage.ErrDamaged. branch is the id of the invalid
-// branch, or 0 if the transaction's own row is invalid. It returns nil if mistake is nil.
+// damageError wraps a validation error of a transaction's rows in storage.ErrDamaged. branch is the id of the invalid
+// branch, or 0 if the transaction's own row is invalid. It returns nil if cause is nil.
 func (r *record) damaged(branch int64, mistake error) error {
 	switch {
 	case mistake == nil:
@@ -57,7 +57,7 @@ func checkID(r *record) error {
 func (b *foundBranch) check(typ string, status int64) (err error) {
 	b.Status = protocol.BranchStatus(status)
 	if int64(b.Status) != status {
-		// accept any value that fits the type: a client may have reported it
+		// Only a value that overflows the type is invalid. A client may have reported any other value.
 		return fmt.Errorf("status in branch_table is %d: write the number that was there", status)
 	}
 	b.Type, err = branchType(typ)
@@ -70,7 +70,7 @@ func (b *foundBranch) check(typ string, status int64) (err error) {
 	return nil
 }
 
-// narrow stores n in *to if it is between 0 and most. Otherwise it returns an error that names the column.
+// setInRange stores n in *dst if it is between 0 and limit. Otherwise it returns an error that names the column.
 func narrow[T ~int8 | ~uint64](to *T, n, most int64, column string) error {
 	if n < 0 || n > most {
 		return fmt.Errorf("%s is %d: write the number that was there", column, n)

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Whatever somebody has made of one transaction's rows, that one waits with its locks until
-// they are corrected, and says what to correct; nobody else notices.
+// If a transaction's rows have been edited into an invalid state, that transaction keeps its locks and waits until the
+// rows are corrected. Its error names the column to correct. Other transactions are not affected.
 func TestADamagedTransactionWaits(t *testing.T) {
 	type edit struct{ column, damage, mend string }
 	edits := []edit{
@@ -19,10 +19,10 @@ func TestADamagedTransactionWaits(t *testing.T) {
 		{"revision in qiao_global", "UPDATE qiao_global SET revision=-1 WHERE transaction_id=100", "UPDATE qiao_global SET revision=1 WHERE transaction_id=100"},
 		{"transaction_id in global_table", "UPDATE global_table SET transaction_id=7 WHERE transaction_id=100", "UPDATE global_table SET transaction_id=100 WHERE transaction_id=7"},
 		{"lock_key in qiao_branch", "UPDATE qiao_branch SET lock_key='nonsense' WHERE branch_id=101", "UPDATE qiao_branch SET lock_key='t:1' WHERE branch_id=101"},
-		// It looks as if a Java coordinator had left it.
+		// The old timestamp makes the row look as if a Java coordinator had abandoned it.
 		{"status in global_table", "UPDATE global_table SET status=99, gmt_modified='2001-01-01 00:00:00' WHERE transaction_id=100", "UPDATE global_table SET status=1 WHERE transaction_id=100"},
 	}
-	// The column has no room for it in MySQL.
+	// In MySQL, this value does not fit into the column.
 	wide := edit{"status in branch_table", "UPDATE branch_table SET status=300 WHERE branch_id=101", "UPDATE branch_table SET status=1 WHERE branch_id=101"}
 	onEach(t, func(t *testing.T, cfg Config) {
 		edits := edits

@@ -35,27 +35,27 @@ type dialect struct {
 	// lockingJoin is true if SELECT … FOR UPDATE sees the latest rows of every joined table. One statement can then
 	// both lock and read transactions.
 	lockingJoin bool
-	// revisions is the start of the query with which a group validates its cached transactions. It selects each
+	// revisionsQuery is the start of the query with which a group validates its cached transactions. It selects each
 	// transaction's revision and fingerprint, and the data that a Java coordinator changes: the status and the number
 	// of branches. Branches are counted only for the ids that replace the %s.
 	//
-	// ofRevisions follows FOR UPDATE, and names the table to lock if the database requires that.
+	// revisionsLockClause follows FOR UPDATE, and names the table to lock if the database requires that.
 	revisions, ofRevisions string
-	// scripts is true if several queries can be sent in one round trip.
+	// multiQuery is true if several queries can be sent in one round trip.
 	scripts bool
-	// alone is true if every statement must be sent separately. A Galera node may roll back an SQL transaction between
-	// two statements of one script, report no error, and commit the remaining statements.
+	// sendSeparately is true if every statement must be sent separately. A Galera node may roll back an SQL transaction
+	// between two statements of one script, report no error, and commit the remaining statements.
 	alone bool
-	// galera is a query that reports whether the server is a Galera node, or "" if it cannot be one.
+	// galeraQuery reports whether the server is a Galera node. It is "" if the server cannot be one.
 	galera string
-	// hints is true if the database supports index hints.
+	// hasIndexHints is true if the database supports index hints.
 	hints bool
 	// keepGreatest is the clause that makes an INSERT into qiao_ids keep the greater of the old and the new last_id.
 	keepGreatest string
-	// clock is an expression for the current time in Unix milliseconds. Neither it nor micros may be based on local
-	// time, which repeats an hour when daylight saving time ends.
+	// nowMillis is an expression for the current time in Unix milliseconds. Neither it nor nowMicros may be based on
+	// local time, which repeats an hour when daylight saving time ends.
 	clock string
-	// micros is an expression for the current time in Unix microseconds. created is an expression for
+	// nowMicros is an expression for the current time in Unix microseconds. branchCreatedMicros is an expression for
 	// branch_table.gmt_create in the same unit.
 	micros, created string
 	// ago is a format for the timestamp %d seconds ago, in the same time zone as the now() in Java's statements.
@@ -63,21 +63,21 @@ type dialect struct {
 	// moment holds the text before and after a decimal number of Unix seconds. Together they form a timestamp in the
 	// session's time zone, like the now() in Java's statements.
 	moment [2]string
-	// columns is a query for the length and collation of each character column.
+	// columnsQuery selects the length and collation of each character column.
 	columns string
-	// evidence is a query for the character set of the column qiao_global.evidence. unicode is the name of the
-	// character set that can hold any text. widen is the statement that converts the column to that character set, or
-	// "" if no statement can.
+	// evidenceCharsetQuery selects the character set of the column qiao_global.evidence. unicodeCharset is the name of
+	// the character set that can hold any text. widenEvidence is the statement that converts the column to that
+	// character set, or "" if no statement can.
 	evidence, unicode, widen string
-	// indexes is a query that lists the indexes in the form "table (column, column)". It is "" if the script defines
-	// its indexes inside CREATE TABLE.
+	// indexesQuery lists the indexes in the form "table (column, column)". It is "" if the script defines its indexes
+	// inside CREATE TABLE.
 	indexes string
-	// lossy is a query for the settings that must be changed so that the database syncs commits before it acknowledges
-	// them. The result is empty if commits are already durable.
+	// durabilityQuery selects the settings that must be changed so that the database syncs commits before it
+	// acknowledges them. The result is empty if commits are already durable.
 	lossy string
-	// replica is a query that reports whether the responding server is read-only.
+	// readOnlyQuery reports whether the responding server is read-only.
 	replica string
-	// packet is a query for the largest size of a statement in bytes, or "" if there is no limit.
+	// maxPacketQuery selects the largest size of a statement in bytes. It is "" if there is no limit.
 	packet string
 	// zero is true if strings may contain the NUL character.
 	zero bool
@@ -215,7 +215,7 @@ var postgresqlDialect = &dialect{
 	ago:          "(LOCALTIMESTAMP - INTERVAL '%d seconds')",
 	moment:       [2]string{"(TIMESTAMPTZ 'epoch' + ", " * INTERVAL '1 second')"},
 	// All columns use the server's encoding. It is reported as the collation of transaction_name only, so that
-	// widths.name replaces the characters that the encoding lacks.
+	// widths.fitName replaces the characters that the encoding lacks.
 	columns: `SELECT table_name, column_name, character_maximum_length, CASE WHEN column_name <> 'transaction_name'
 			OR current_setting('server_encoding') IN ('UTF8', 'SQL_ASCII') THEN ''
 			WHEN current_setting('server_encoding') = 'LATIN1' THEN 'latin1' ELSE 'ascii' END
@@ -307,9 +307,9 @@ const idleConnection = 30 * time.Second
 // seconds converts d to whole seconds, with a minimum of 1.
 func seconds(d time.Duration) int64 { return max(1, int64(d/time.Second)) }
 
-// session is a MySQL connector that configures each new session. It sets READ COMMITTED, so that transactions take no
-// gap locks, and it sets timeouts for waits. It uses statements rather than DSN parameters, because the variable for
-// the isolation level has different names in MySQL and MariaDB.
+// sessionConnector is a MySQL connector that configures each new session. It sets READ COMMITTED, so that transactions
+// take no gap locks, and it sets timeouts for waits. It uses statements rather than DSN parameters, because the
+// variable for the isolation level has different names in MySQL and MariaDB.
 type session struct {
 	driver.Connector
 	setting string

@@ -6,7 +6,7 @@
 // transaction.
 //
 // The writer locks the rows of the affected global transactions, reads their current state, and then accepts or refuses
-// each Batch against that state. Start reading at store.go and writer.go. read.go has the statements that lock and
+// each Batch against that state. Start reading at store.go and writer.go. groupread.go has the statements that lock and
 // read, group.go makes the decisions without I/O, and write.go has the statements that store the result. DESIGN.md
 // explains the mechanisms and their reasons.
 package sqldb

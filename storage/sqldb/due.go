@@ -74,7 +74,7 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 // belong to another node that has fallen behind.
 //
 // That backlog may be very long, so each call resumes where the previous call stopped. It reads at most limit
-// transactions, and stops early once room of them belong to this node.
+// transactions, and stops early once it has found wanted transactions that belong to this node.
 func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransaction, limit, room int, java bool) ([]dueTransaction, error) {
 	after := oldest
 	if reached := s.reached.Load(); reached != nil && reached.at >= oldest.at {
@@ -117,7 +117,7 @@ func (s *Store) countMine(due []dueTransaction) int {
 }
 
 // listDue lists the transactions whose due time in qiao_global has passed, oldest first, starting after the given
-// transaction. If java is true, it omits the transactions that a Java coordinator may still be working on.
+// transaction. If javaPresent is true, it omits the transactions that a Java coordinator may still be working on.
 func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, limit int, java bool) ([]dueTransaction, error) {
 	query := "SELECT q.xid, 0, q.due_at FROM qiao_global q"
 	if java {
@@ -128,6 +128,8 @@ func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, li
 		st.add(" AND q.due_at>=").param(after.at).add(" AND (q.due_at>").param(after.at).add(" OR q.xid>").param(after.xid).add(")")
 	}
 	if java {
+		// A transaction with status 1 (Begin) is due only after timeoutGrace. A transaction with status 2 or 4
+		// (Committing or Rollbacking) is due only if Qiao has decided it, or after javaDeadThreshold.
 		st.add(" AND (g.status NOT IN (1,2,4) OR g.status=1 AND q.due_at<=").param(now - grace.Milliseconds())
 		st.add(" OR g.status IN (2,4) AND (q.decided=g.status OR g.begin_time<=").param(now - javaDead.Milliseconds()).add("))")
 	}
@@ -142,6 +144,11 @@ func (s *Store) listStrays(ctx context.Context, now int64, limit int, java bool)
 	if java {
 		deadline -= grace.Milliseconds()
 	}
+	// The query selects transactions by their status number:
+	//   - 3, 5, 6, 7 and 8 (retrying, timed out, or committing asynchronously) are due immediately.
+	//   - 1 (Begin) is due at the timeout, if the transaction has no row in qiao_global.
+	//   - 2 and 4 (Committing and Rollbacking) are due once Java has abandoned the transaction.
+	//   - Any other status is due once the row has stayed unchanged for javaQuietSeconds.
 	st := s.dialect.statement(`SELECT g.xid, g.status, 0 FROM global_table g
 		LEFT JOIN qiao_global q ON q.transaction_id=g.transaction_id AND q.xid=g.xid
 		WHERE (q.transaction_id IS NULL OR q.decided<>g.status) AND (g.status IN (3,5,6,7,8)

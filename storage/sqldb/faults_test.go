@@ -30,14 +30,15 @@ func awaitLockWaits(t *testing.T, s *Store, sessions int) {
 	}, time.Minute, 10*time.Millisecond)
 }
 
-// deadlocked calls f while another program has locked what a Java coordinator knows of the transaction 100, and then
-// has that one ask for the row that f locks first. It reports whether f was undone.
+// deadlocked provokes a deadlock with f, and reports whether the database chose f as the victim. Another session first
+// locks the rows of transaction 100 in Seata's tables, as a Java coordinator would. While f runs, that session then
+// asks for the row that f locks first.
 func deadlocked(t *testing.T, s *Store, round int, f func() error) (victim bool) {
 	t.Helper()
 	other, err := s.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
 	ballast := "INSERT INTO vgroup_table (vGroup,namespace,cluster) VALUES ('a','b','" + fmt.Sprint(round) + "')"
-	for i := range 200 { // the database undoes who wrote less
+	for i := range 200 { // the database rolls back the transaction that has written less
 		ballast += fmt.Sprintf(",('%d','b','%d')", i, round)
 	}
 	for _, st := range []string{
@@ -64,7 +65,7 @@ func deadlocked(t *testing.T, s *Store, round int, f func() error) (victim bool)
 	return victim
 }
 
-// A group that a deadlock undoes is tried again whole.
+// A group that is rolled back by a deadlock is retried as a whole.
 func TestADeadlock(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -88,7 +89,7 @@ func TestADeadlock(t *testing.T) {
 	})
 }
 
-// So is the taking over of what another program has written.
+// takeOver, which stores another program's change, is retried after a deadlock.
 func TestADeadlockWhileTakingOver(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -111,10 +112,10 @@ func TestADeadlockWhileTakingOver(t *testing.T) {
 	})
 }
 
-// A group that waits too long for a lock tries again.
+// A group that times out while waiting for a lock is retried.
 func TestALockWaitTimeOut(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		cfg.Timeout = 15 * time.Second // a fifth of it for each lock
+		cfg.Timeout = 15 * time.Second // the lock timeout is a fifth of this
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
 		other, err := s.db.BeginTx(t.Context(), nil)
@@ -132,16 +133,16 @@ func TestALockWaitTimeOut(t *testing.T) {
 	})
 }
 
-// cutter is a proxy that breaks a connection at one of the client's messages.
+// cutter is a TCP proxy that breaks a connection at a chosen message of the client.
 type cutter struct {
 	to       string
 	listener net.Listener
 	all      sync.WaitGroup
 	mu       sync.Mutex
-	open     map[net.Conn]bool // false: it breaks at the client's next message
-	// passing is how many messages pass before the cut; negative: all.
+	open     map[net.Conn]bool // false means that the connection breaks at the client's next message
+	// passing is the number of messages that pass before the cut. If it is negative, all messages pass.
 	passing atomic.Int64
-	// after: the server gets the message, and its answer is lost.
+	// after delays the cut, so that the server receives the message but its response is lost.
 	after atomic.Bool
 }
 
@@ -189,7 +190,7 @@ func (c *cutter) carry(client net.Conn) {
 		buffer := make([]byte, 64<<10)
 		for {
 			n, err := server.Read(buffer)
-			if lost.Load() { // the answer came: the server has done it
+			if lost.Load() { // the response has arrived, so the server has executed the statement
 				_ = client.Close()
 				return
 			}
@@ -234,8 +235,7 @@ func (c *cutter) lives(client net.Conn) bool {
 	return c.open[client]
 }
 
-// breakAll has each connection break when it is used next, as after the server's machine has
-// lost its power.
+// breakAll makes each connection break at its next use, as if the server's machine had lost power.
 func (c *cutter) breakAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -244,7 +244,7 @@ func (c *cutter) breakAll() {
 	}
 }
 
-// through has the DSN lead through a cutter.
+// through starts a cutter, and returns a Config whose DSN connects through it.
 func through(t *testing.T, cfg Config) (Config, *cutter) {
 	t.Helper()
 	if cfg.Type == "postgresql" {
@@ -263,11 +263,10 @@ func through(t *testing.T, cfg Config) (Config, *cutter) {
 	return cfg, c
 }
 
-// Wherever the connection breaks, before, in or after the commit, the caller is
-// told what is true.
+// Whether the connection breaks before, during or after the commit, the caller gets the true outcome.
 func TestTheConnectionBreaksAnywhere(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		cfg.watch = time.Hour // so that nothing else is sent
+		cfg.watch = time.Hour // keeps background queries off the connection
 		cfg, c := through(t, cfg)
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
@@ -295,8 +294,9 @@ func TestTheConnectionBreaksAnywhere(t *testing.T) {
 	})
 }
 
-// A node that was cut off for longer than its lease asks what became of its last commit, and another one has its worker id, and
-// so the row that would tell: then the outcome is unknown, and not that nothing was written.
+// A node that was cut off for longer than its lease checks whether its last commit succeeded. Meanwhile another node
+// has taken its worker id, and has overwritten its mark in qiao_ids. The outcome must then be reported as unknown, not
+// as rolled back.
 func TestAnUnansweredCommitOfAReplacedNode(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -319,11 +319,11 @@ func TestAnUnansweredCommitOfAReplacedNode(t *testing.T) {
 	})
 }
 
-// Nor does it matter where one breaks while rows of transactions that Java has removed
-// are put away.
+// A connection may break at any point while reap cleans up after transactions that Java has removed, without affecting
+// the result.
 func TestTheConnectionBreaksWhileReaping(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
-		cfg.watch = time.Hour // so that nothing else is sent
+		cfg.watch = time.Hour // keeps background queries off the connection
 		cfg, c := through(t, cfg)
 		s := open(t, cfg)
 		id := int64(1000)
@@ -351,19 +351,19 @@ func TestTheConnectionBreaksWhileReaping(t *testing.T) {
 	})
 }
 
-// Who only reads, or ends, does not see that a connection broke, and nobody that all broke
-// at once while nothing was asked.
+// A broken connection is hidden from callers that read from the store or close it. If all idle connections break at
+// once, no caller notices.
 func TestBrokenConnectionsAreReplaced(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		admin, err := dialects[cfg.Type].open(cfg.DSN, time.Minute, nil)
 		require.NoError(t, err)
 		defer admin.Close()
-		cfg.watch = time.Hour // so that nothing else is sent
+		cfg.watch = time.Hour // keeps background queries off the connection
 		cfg, c := through(t, cfg)
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
 		busy := make([]*sql.Conn, s.connections)
-		useAll := func() { // PostgreSQL's driver looks whether a connection lives, but for those in use
+		useAll := func() { // PostgreSQL's driver checks that a connection is alive, unless the connection was just in use
 			for range 2 {
 				for i := range busy {
 					busy[i], err = s.db.Conn(t.Context())
@@ -400,8 +400,8 @@ func TestBrokenConnectionsAreReplaced(t *testing.T) {
 	})
 }
 
-// While the database ends its connections under load, nothing that was acknowledged
-// is lost, and nothing is done twice.
+// If the database kills the store's connections under load, no acknowledged Batch is lost, and no Batch is applied
+// twice.
 func TestConnectionsAreKilled(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -432,7 +432,7 @@ func TestConnectionsAreKilled(t *testing.T) {
 	})
 }
 
-// killOthers ends the other connections to the database.
+// killOthers kills all connections to the database, except for the connection that lists them.
 func killOthers(t *testing.T, admin *sql.DB, d *dialect) {
 	t.Helper()
 	list := "SELECT id FROM information_schema.processlist WHERE db=DATABASE() AND id<>CONNECTION_ID()"
@@ -442,11 +442,12 @@ func killOthers(t *testing.T, admin *sql.DB, d *dialect) {
 		kill = "SELECT pg_terminate_backend(%d)"
 	}
 	for _, id := range ids(t, admin, list) {
-		_, _ = admin.ExecContext(t.Context(), fmt.Sprintf(kill, id)) // it may have gone
+		_, _ = admin.ExecContext(t.Context(), fmt.Sprintf(kill, id)) // the connection may already be closed
 	}
 }
 
-// plain is the DSN of a user without privileges over the server.
+// createPlainUser creates a user without server-wide privileges. It returns an administrator's pool, and the new user's
+// DSN.
 func plain(t *testing.T, dsn string) (admin *sql.DB, user string) {
 	t.Helper()
 	admin, err := mysqlDialect.open(dsn, time.Minute, nil)
@@ -462,12 +463,12 @@ func plain(t *testing.T, dsn string) (admin *sql.DB, user string) {
 	return admin, cfg.FormatDSN()
 }
 
-// A MariaDB that turns read-only, or has no connection to give, refuses for that
-// long, and nothing is written.
+// While MariaDB is read-only or has no free connection, the store refuses Batches and writes nothing. It recovers
+// afterwards.
 func TestMariaDBRefuses(t *testing.T) {
 	_, dsn := testenv.OwnMariaDB(t)
 	admin, dsn := plain(t, dsn)
-	s := open(t, Config{Type: "mariadb", DSN: dsn, CreateTables: true, Lease: time.Hour, watch: time.Hour}) // which take no connection
+	s := open(t, Config{Type: "mariadb", DSN: dsn, CreateTables: true, Lease: time.Hour, watch: time.Hour}) // so that background work uses no connection
 	set := func(statement string) {
 		t.Helper()
 		_, err := admin.ExecContext(t.Context(), statement)
@@ -485,7 +486,7 @@ func TestMariaDBRefuses(t *testing.T) {
 	db, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)
 	s.closeIdleConnections()
-	require.Eventually(t, func() bool { // the server lets go of them in its own time
+	require.Eventually(t, func() bool { // the server drops closed connections asynchronously
 		var name string
 		var connected int
 		require.NoError(t, admin.QueryRowContext(t.Context(), "SHOW GLOBAL STATUS LIKE 'Threads_connected'").Scan(&name, &connected))
@@ -512,8 +513,7 @@ func TestMariaDBRefuses(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A Batch that the database refuses does not take those with it that share its
-// group.
+// If the database refuses one Batch, the other Batches of its group are still written.
 func TestARefusedBatchIsAlone(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -526,7 +526,8 @@ func TestARefusedBatchIsAlone(t *testing.T) {
 	})
 }
 
-// An error that ends a session, or comes from a proxy, does not say that a statement is wrong: the next connection may do.
+// An error that ends a session, or that comes from a proxy, does not mean that the statement is wrong. The statement
+// may succeed on the next connection.
 func TestALostSessionIsNoRefusal(t *testing.T) {
 	for _, code := range []string{"25P03", "57P01"} {
 		require.Equal(t, otherFailure, postgresqlDialect.failure(&pgconn.PgError{Code: code}), code)
@@ -539,7 +540,8 @@ func TestALostSessionIsNoRefusal(t *testing.T) {
 	require.Equal(t, refused, mysqlDialect.failure(&mysql.MySQLError{Number: 1146}))
 }
 
-// What the database refuses it refuses again: a copy of the store ends at once.
+// A statement that the database has refused would be refused again. The error therefore matches storage.ErrLasting, so
+// that a copy between stores stops instead of retrying.
 func TestARefusalDoesNotPass(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -558,8 +560,8 @@ func TestARefusalDoesNotPass(t *testing.T) {
 	})
 }
 
-// After a standstill of all servers very many tombstones have expired. To delete them at once would take longer than an SQL transaction
-// may, and nothing could be written any more.
+// After all servers have been down for a while, very many tombstones have expired. Deleting them all at once would
+// exceed the timeout of an SQL transaction, and would block all writes. So they are deleted in parts.
 func TestExpiredTombstonesGoInParts(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -589,14 +591,15 @@ func TestExpiredTombstonesGoInParts(t *testing.T) {
 			require.Equal(t, want, left())
 		}
 		bury(1)
-		at -= 5 * 3600 * 1000 // the clock was ahead, and is put right
+		at -= 5 * 3600 * 1000 // the clock was ahead, and is now corrected
 		step(200)
 		require.Zero(t, left())
 	})
 }
 
-// A transaction that has locked very many rows, in several steps of which each was in time, ends although the database needs longer to
-// free them than an SQL transaction may take. Else it would hold them for ever, and keep the only writer busy.
+// A transaction may lock very many rows in several steps that each meet the timeout. It must be able to end, even if
+// releasing all rows takes longer than the timeout of an SQL transaction. Otherwise it would hold the rows forever, and
+// keep the only writer busy.
 func TestVeryManyRowsAreFreed(t *testing.T) {
 	t.Parallel()
 	onEachDialect(t, func(t *testing.T, cfg Config) {
@@ -619,7 +622,7 @@ func TestVeryManyRowsAreFreed(t *testing.T) {
 	})
 }
 
-// Each part of very many rows that are freed or marked adds to the time of the SQL transaction.
+// When very many locks are deleted or marked, each additional statement extends the timeout of the SQL transaction.
 func TestVeryManyRowsHaveMoreTime(t *testing.T) {
 	held := make(map[rowOwner]lockRow)
 	for i := range 2*manyRows + 1 {
@@ -638,8 +641,8 @@ func TestVeryManyRowsHaveMoreTime(t *testing.T) {
 	require.Equal(t, 3*time.Second, marks.timeLimit(time.Second))
 }
 
-// A node whose clock is hours ahead takes nothing that is another's: the database's
-// clock says who lives, and when the tombstones of all have expired.
+// A node whose clock is hours ahead must not take over another node's work, or delete its tombstones. The database's
+// clock decides which nodes are alive, and when tombstones expire.
 func TestANodesClockIsWrong(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		right, ahead := open(t, cfg), open(t, cfg)

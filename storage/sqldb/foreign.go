@@ -25,7 +25,7 @@ func (r *record) adoptForeignWrite() {
 	r.Revision++
 	g := &r.Global
 	switch {
-	case g.Status == r.decided:
+	case g.Status == r.decided: // only the branches have changed
 	case r.contradicted():
 		// Java writes a status without checking the current status. Restore Qiao's decision, because it has been
 		// reported to its caller and may have been carried out in part.
@@ -86,7 +86,7 @@ func isSaga(s *storage.State) bool {
 // was committing, for example, has committed.
 func outcomeIfRemoved(s *storage.State) protocol.GlobalStatus {
 	switch status := s.Global.Status; {
-	case isSaga(s):
+	case isSaga(s): // a saga's decision may still be reversed
 	case status == protocol.StatusTimeoutRollbacking, status == protocol.StatusTimeoutRollbackRetrying:
 		return protocol.StatusTimeoutRollbacked
 	case shared.Rolls(status):
@@ -97,8 +97,8 @@ func outcomeIfRemoved(s *storage.State) protocol.GlobalStatus {
 	return protocol.StatusUnKnown
 }
 
-// readBareLocks fills in the lock keys of the AT branches that another program has registered. These "bare" branches
-// have no row in qiao_branch, so their keys must be rebuilt from lock_table.
+// readForeignLocks fills in the lock keys of the AT branches that another program has registered. These branches have
+// no row in qiao_branch, so their keys must be rebuilt from lock_table.
 func readBareLocks(ctx context.Context, q querier, d *dialect, records map[string]*record) error {
 	bare := make(map[int64]*storage.Branch)
 	var ids []int64

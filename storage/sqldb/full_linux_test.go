@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// When the database's disk is full, what needs room is refused, what was acknowledged
-// is there, and with room the store goes on by itself.
+// When the database's disk is full, writes that need space are refused, and acknowledged Batches are kept. Once there
+// is space again, the store recovers by itself.
 func TestTheDiskOfTheDatabaseIsFull(t *testing.T) {
 	disk := testenv.SmallDisk(t, 400)
 	t.Setenv("TMPDIR", disk.Dir)

@@ -11,9 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A node of a Galera cluster answers with what others have committed. One that has left
-// its cluster takes no statement: the connections to it are left for new ones, by which
-// something between finds another node.
+// On a Galera node, reads must include the commits of the other nodes. A node that has left its cluster rejects all
+// statements. The store then closes its connections, so that a proxy can route new connections to another node.
 func TestAGaleraNode(t *testing.T) {
 	cfg := Config{Type: "mariadb", DSN: testenv.Galera(t), CreateTables: true, watch: time.Hour}
 	s := open(t, cfg)
@@ -34,8 +33,8 @@ func TestAGaleraNode(t *testing.T) {
 	require.NoError(t, s.Apply(t.Context(), decide))
 }
 
-// A node of a Galera cluster undoes an SQL transaction that is in the way of another node's. If that happened between two statements of
-// one script, the later ones would be committed all the same, and the step acknowledged.
+// A Galera node rolls back an SQL transaction that conflicts with another node's transaction. If that happened between
+// two statements of one script, the later statements would still be committed, and the Batch would be acknowledged.
 func TestAGaleraNodeUndoesATransaction(t *testing.T) {
 	cfg := Config{Type: "mariadb", DSN: testenv.Galera(t), CreateTables: true, watch: time.Hour}
 	s := open(t, cfg)

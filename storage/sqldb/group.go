@@ -31,17 +31,17 @@ type group struct {
 	// holders maps each wanted row to its current holder. It is updated as Batches are accepted, and a released row is
 	// removed.
 	holders map[storage.RowKey]holder
-	// found is holders as it was read from the database.
+	// storedHolders is a copy of holders as it was read from the database.
 	found map[storage.RowKey]holder
 	// wantedRows is the set of all rows that the group wants to lock.
 	wantedRows map[storage.RowKey]struct{}
 	// untouched maps an XID to the number of leading branches whose row locks the group does not change: see large.go.
 	untouched map[string]int
-	// classes maps row keys that the database treats as equal to one representative. The keys of holders, found and
-	// wantedRows are such representatives.
+	// classes maps row keys that the database treats as equal to one representative. The keys of holders, storedHolders
+	// and wantedRows are such representatives.
 	classes classes
-	// clock is the latest timestamp among the Batches, in Unix milliseconds. micros is the database's time when the
-	// group was read, in Unix microseconds.
+	// batchMillis is the latest timestamp among the Batches, in Unix milliseconds. dbMicros is the database's time when
+	// the group was read, in Unix microseconds.
 	clock, micros int64
 	// takenKeys holds the records of the group's idempotency keys that are already in use, by name. newKeys lists the
 	// keys among them that this group has taken, and must insert.
@@ -58,7 +58,8 @@ type record struct {
 	// created maps branch ids to creation times in Unix microseconds, which increase in the order of the branches.
 	// Successive records share the map, so it may contain removed branches.
 	created map[int64]int64
-	// left is the stockFingerprint at the time when Qiao last wrote the transaction.
+	// fingerprint is the stockFingerprint at the time when Qiao last wrote the transaction. It is stored in the column
+	// qiao_global.seen.
 	left int64
 	// decided is the status that Qiao last gave the transaction, or 0 if none. outcome is the outcome to report if
 	// another program removes the transaction, or 0 if it cannot be inferred.
@@ -70,8 +71,8 @@ type record struct {
 	damage error
 	// bare lists the ids of the branches that another program has registered. They have no row in qiao_branch.
 	bare []int64
-	// freed is true if no branch holds locks. It overrides the locked column in qiao_branch, so that a commit need not
-	// update every branch.
+	// allUnlocked is true if no branch holds locks. It is stored in the column qiao_global.freed, and overrides the
+	// locked column in qiao_branch, so that a commit need not update every branch.
 	freed bool
 	// statusOnly is true if the group changes only the status column of the transaction's row in global_table.
 	statusOnly bool
@@ -168,6 +169,7 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 	if err != nil {
 		return err
 	}
+
 	for _, row := range wanted {
 		if h, held := g.holders[g.classes.of(row)]; held && h.xid != b.XID {
 			return &storage.LockHeld{Key: row, Holder: g.lock(h)}
@@ -221,7 +223,7 @@ func (g *group) lock(h holder) storage.Lock {
 	return lock
 }
 
-// successor returns the record that follows r when batch has led to the state next. clock is the database's time in
+// successor returns the record that follows r when batch has led to the state next. dbMicros is the database's time in
 // Unix microseconds, and is used as the creation time of new branches.
 func (r *record) successor(next storage.State, batch *storage.Batch, clock int64) *record {
 	n := &record{State: next, created: r.created, decided: r.decided, outcome: r.outcome, bare: r.bare}

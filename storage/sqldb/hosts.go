@@ -18,7 +18,7 @@ import (
 // down, every new connection would wait for a timeout.
 type primaryConnector struct {
 	hosts []driver.Connector
-	last  atomic.Int64
+	last  atomic.Int64 // index of the host to try first
 }
 
 // connectorFor returns a connector to the only host of cfg, or to the primary among several hosts. In the second case,

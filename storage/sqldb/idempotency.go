@@ -88,6 +88,7 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 // number of such keys.
 func purgeIdempotencyKeys(ctx context.Context, tx querier, w *changeWriter, now int64) (int, error) {
 	var texts, names []string
+	// The stored text of a key starts with its expiry time in 15 digits, so comparing the text compares the time.
 	before := fmt.Sprintf("<'%015d'", now)
 	st := w.d.statement("SELECT note_key, value FROM qiao_note WHERE kind='" + noteIdempotencyExpiry + "' AND note_key" + before)
 	err := query(ctx, tx, st.add(" ORDER BY note_key LIMIT ").param(purgeMany), func(rows *sql.Rows) error {

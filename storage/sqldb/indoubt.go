@@ -78,7 +78,7 @@ func (w *writer) lookForMark(deadline time.Time) (found bool, err error) {
 	return last == w.commits, err
 }
 
-// readMark locks and reads a mark, toggles its lowest bit, and commits. there reports whether the row exists. When
+// readMark locks and reads a mark, toggles its lowest bit, and commits. exists reports whether the row exists. When
 // readMark succeeds, the value that it read will survive a failover.
 //
 // A plain read would not guarantee that. A database may wait for a replica before it acknowledges a commit, and the
@@ -108,17 +108,18 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there boo
 	return last, there, err
 }
 
-// confirmed calls read, and ensures that the result also holds after a failover.
+// readConfirmed calls read, and ensures that the result also holds after a failover.
 //
 // Normally it calls read once. If this node's latest commit was not acknowledged, read may have seen data that no
-// replica has yet. confirmed then waits for replication with readMark, and reads again, because the wait may have ended
-// on a new primary that lacks the data.
+// replica has yet. readConfirmed then waits for replication with readMark, and reads again, because the wait may have
+// ended on a new primary that lacks the data.
 func (s *Store) confirmed(ctx context.Context, read func() error) error {
 	for {
 		before := s.doubted.Load()
 		if err := read(); err != nil {
 			return err
 		}
+		// The read is in doubt if a commit was unacknowledged either before or after it.
 		mark := cmp.Or(s.doubted.Load(), before)
 		if mark == 0 {
 			return nil

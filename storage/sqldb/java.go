@@ -47,8 +47,8 @@ const (
 	javaMemory = 15 * time.Second
 	// holdTime is the time after which a taken row expires. It matches Java's server.distributedLockExpireTime.
 	holdTime = 10 * time.Second
-	// A node releases a row when it has not used it for idleTime, or has held it for longest. It then leaves the row
-	// alone for restTime, so that Java can take it.
+	// A node releases a row when it has not used it for idleTime, or has held it for maxHoldTime. It then leaves the
+	// row alone for yieldTime, so that Java can take it.
 	idleTime = 3 * time.Second
 	longest  = 8 * time.Second
 	restTime = 2500 * time.Millisecond
@@ -56,28 +56,28 @@ const (
 	// database servers differ. A trace that is further ahead dates from before the clock was set back, and is ignored.
 	maxAhead = 5
 	// These intervals control how often Due looks for strays, which are due transactions that other programs have left.
-	// straysOften applies while a Java coordinator is present. straysNow applies for straysAfter after startup or after
-	// Java's last trace. straysSeldom applies otherwise.
+	// strayScanBesideJava applies while a Java coordinator is present. strayScanRecent applies for strayRecentPeriod
+	// after startup or after Java's last trace. strayScanNormal applies otherwise.
 	straysOften  = 500 * time.Millisecond
 	straysNow    = 5 * time.Second
 	straysSeldom = time.Minute
 	straysAfter  = 3 * time.Minute
 )
 
-// java tracks whether Java coordinators use the same tables, and which rows of distributed_lock this node holds.
+// javaTracker tracks whether Java coordinators use the same tables, and which rows of distributed_lock this node holds.
 type java struct {
 	n *node
 	// memory and hold are javaMemory and holdTime, unless Config overrides them.
 	memory, hold time.Duration
 
 	mu sync.Mutex
-	// seen is the time of Java's latest trace, by this process's clock. stamp is the same time by the database's clock,
-	// in Unix seconds.
+	// lastSeen is the time of Java's latest trace, by this process's clock. lastSeenUnix is the same time by the
+	// database's clock, in Unix seconds.
 	seen  time.Time
 	stamp int64
 	taken map[work]*takenWork
 	rests map[work]time.Time // when this node may take each kind of work again
-	// started is when this node started. strays is when it last looked for strays.
+	// started is when this node started. lastStrayScan is when it last looked for strays.
 	started, strays time.Time
 	// told is the set of branches without a transaction that have already been logged.
 	told map[int64]struct{}
@@ -114,7 +114,7 @@ func (j *java) present() bool {
 }
 
 // orphanScanDue reports whether it is time to look for strays (see Store.listStrays). If so, it restarts the interval.
-// java is the result of present.
+// javaPresent is the result of present.
 func (j *java) orphanScanDue(java bool) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -182,6 +182,7 @@ func (j *java) use(ctx context.Context, w work) (bool, error) {
 	j.mu.Lock()
 	t := j.taken[w]
 	resting := now.Before(j.rests[w])
+	// If more than half of the hold remains, the database need not be asked.
 	if t != nil && now.Add(j.hold/2).Before(t.until) {
 		t.used = now
 		j.mu.Unlock()
@@ -255,18 +256,18 @@ func (j *java) detect(ctx context.Context, first bool) (unsure bool, err error) 
 			j.lost(w, asked)
 		}
 		switch {
-		case !there:
+		case !there: // the row is missing
 			err = j.firstMark(ctx, w)
-		case strings.HasPrefix(value, markPrefix):
+		case strings.HasPrefix(value, markPrefix): // the row is free, and has Qiao's mark
 			j.recordTrace(trace(value, clock), clock)
-		case strings.HasPrefix(value, holdPrefix):
+		case strings.HasPrefix(value, holdPrefix): // a Qiao node holds the row, or held it until it expired
 			if f.expires < clock {
 				err = j.mark(ctx, w, f.value, f.expires)
 			}
 		case value == "" && first:
 			unsure = true // Seata's script creates the rows with a blank value
 			err = j.mark(ctx, w, f.value, f.expires)
-		default:
+		default: // Java holds the row, or has freed it
 			j.recordTrace(trace(value, clock), clock)
 			if f.expires < clock {
 				err = j.mark(ctx, w, f.value, f.expires)
@@ -295,7 +296,7 @@ func (j *java) lost(w work, at time.Time) {
 func (j *java) recordTrace(stamp, clock int64) {
 	ahead := clock/1000 + maxAhead
 	j.mu.Lock()
-	if j.stamp > ahead {
+	if j.stamp > ahead { // the database's clock was set back
 		j.stamp = 0
 	}
 	newer := stamp > j.stamp && stamp <= ahead
@@ -305,7 +306,7 @@ func (j *java) recordTrace(stamp, clock int64) {
 	}
 	j.mu.Unlock()
 	if newer {
-		j.n.s.cache.invalidateAll() // must follow the update of seen, which keeps new records out of the cache
+		j.n.s.cache.invalidateAll() // must follow the update of lastSeen, which keeps new records out of the cache
 	}
 }
 
@@ -379,8 +380,8 @@ func (j *java) mark(ctx context.Context, w work, value string, expires int64) er
 
 // keep maintains this node's rows of distributed_lock. It is called periodically.
 //
-// While a Java coordinator is present, keep holds on to the row for timeouts, because Java could otherwise time out a
-// transaction that Qiao is committing. It releases the other rows when they are idle or have been held for too long.
+// While a Java coordinator is present, maintainHolds keeps the row for timeouts, because Java could otherwise time out
+// a transaction that Qiao is committing. It releases the other rows when they are idle or have been held for too long.
 // Java needs a turn at that work, because it may be connected to clients that this node cannot reach.
 func (j *java) keep(ctx context.Context) error {
 	present := j.present()

@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// asJava makes the statements of a Java coordinator, each by itself as it does
-// (LogStoreDataBaseDAO, LockStoreDataBaseDAO and DataBaseDistributedLocker of 1.8.0).
+// asJava imitates a Java coordinator. Like Java, it runs each statement separately (see LogStoreDataBaseDAO,
+// LockStoreDataBaseDAO and DataBaseDistributedLocker in Seata 1.8.0).
 type asJava struct {
 	t *testing.T
 	s *Store
@@ -29,13 +29,13 @@ func (j asJava) exec(statement string, args ...any) int64 {
 	j.t.Helper()
 	n, err := j.s.exec(j.t.Context(), j.statement(statement, args...))
 	require.NoError(j.t, err, statement)
-	// As the trace does that a Java coordinator leaves when it starts. These tests decide by
-	// themselves whether it still counts as there.
+	// Empty the cache, as the trace of a starting Java coordinator would. Each test controls for itself whether Java
+	// counts as present.
 	j.s.cache.invalidateAll()
 	return n
 }
 
-// statement puts the values where the question marks are.
+// statement builds a statement from text, replacing each question mark with the next value of args.
 func (j asJava) statement(text string, args ...any) *statement {
 	st := j.s.dialect.statement("")
 	for i, part := range strings.Split(text, "?") {
@@ -55,7 +55,7 @@ func (j asJava) begin(id int64, began time.Time, timeout time.Duration) string {
 	return x
 }
 
-// register is without the look at the transaction's status, which comes before.
+// register locks the rows and inserts a branch. It omits Java's preceding check of the transaction's status.
 func (j asJava) register(x string, id int64, typ string, rows ...string) {
 	j.t.Helper()
 	j.lock(x, id, rows...)
@@ -87,7 +87,7 @@ func (j asJava) setStatus(x string, s protocol.GlobalStatus) {
 
 func (j asJava) unlock(x string) { j.exec("DELETE FROM lock_table WHERE xid=?", x) }
 
-// remove ends a transaction.
+// remove deletes a transaction with its branches and locks, as Java does when the transaction ends.
 func (j asJava) remove(x string) {
 	j.exec("DELETE FROM branch_table WHERE xid=?", x)
 	j.unlock(x)
@@ -115,14 +115,14 @@ func load(t *testing.T, s *Store, x string) storage.State {
 func due(t *testing.T, s *Store, now time.Time) []string {
 	t.Helper()
 	s.node.java.mu.Lock()
-	s.node.java.strays = time.Time{} // look now
+	s.node.java.strays = time.Time{} // forces a scan for strays
 	s.node.java.mu.Unlock()
 	xids, err := s.Due(t.Context(), now.UnixMilli(), 100)
 	require.NoError(t, err)
 	return xids
 }
 
-// moveTo is a Batch that gives the transaction a status.
+// moveTo returns a Batch that changes the transaction's status to s.
 func moveTo(state *storage.State, s protocol.GlobalStatus) *storage.Batch {
 	g := state.Global
 	g.Status = s
@@ -130,9 +130,8 @@ func moveTo(state *storage.State, s protocol.GlobalStatus) *storage.Batch {
 	return &storage.Batch{XID: state.XID, Revision: state.Revision, Global: &g}
 }
 
-// Java lets go of the rows of a transaction before it writes anything else of it. A
-// row that another transaction has locked since is not this one's to release, nor to
-// hand over.
+// Java releases a transaction's row locks before it writes any other change. If another transaction has locked such a
+// row since, the first transaction must neither release that lock nor hand it over.
 func TestARowThatJavaReleasedAndLockedAnewStaysLocked(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -174,8 +173,8 @@ func TestARowThatJavaReleasedIsLockedAgain(t *testing.T) {
 	})
 }
 
-// Two transactions in one SQL transaction: what the first only believes to hold it
-// cannot leave to the second.
+// Two transactions share one group. The first still believes that it holds a row, which a third transaction has locked
+// meanwhile. When the first releases its locks, the second must not get that row.
 func TestARowIsNotHandedOverByWhoDoesNotHoldIt(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -198,11 +197,12 @@ func TestARowIsNotHandedOverByWhoDoesNotHoldIt(t *testing.T) {
 	})
 }
 
-// Nor does it take it back from who locks it in the same SQL transaction.
+// A transaction whose lock Java has released must not take the row back from another transaction that locks it in the
+// same group.
 func TestARowIsNotTakenBackByWhoDoesNotHoldIt(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
-		first, second := begin(t, s, 2000, "t:1"), begin(t, s, 1000, "t:2") // the change names the second one first
+		first, second := begin(t, s, 2000, "t:1"), begin(t, s, 1000, "t:2") // second has the lower XID, so group.change handles it first
 		asJava{t, s}.unlock(first.XID)
 		row := func(id int64, key string) []storage.Branch {
 			return []storage.Branch{{ID: id, Type: protocol.TypeAT, ResourceID: "db", LockKey: key, Locked: true}}
@@ -219,8 +219,8 @@ func TestARowIsNotTakenBackByWhoDoesNotHoldIt(t *testing.T) {
 	})
 }
 
-// What Java has committed holds no rows, even if Java died before it deleted their locks. Who has one of them now keeps it while
-// this program finishes the commit.
+// A transaction that Java has decided to commit holds no rows, even if Java died before it deleted the locks. Another
+// transaction that locks one of these rows keeps it while Qiao finishes the commit.
 func TestWhatJavaCommittedHoldsNoRows(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -228,7 +228,7 @@ func TestWhatJavaCommittedHoldsNoRows(t *testing.T) {
 		row := func(id int64) storage.Branch {
 			return storage.Branch{ID: id, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:1", Locked: true}
 		}
-		next, first := begin(t, s, 1000, "t:2"), begin(t, s, 2000, "t:1") // in the order in which a group looks at them
+		next, first := begin(t, s, 1000, "t:2"), begin(t, s, 2000, "t:1") // a group handles next before first
 		require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: first.XID, Revision: first.Revision, Add: []storage.Branch{row(2005), row(2006)}}))
 		java.setStatus(first.XID, protocol.StatusAsyncCommitting)
 		first = load(t, s, first.XID)
@@ -247,9 +247,8 @@ func TestWhatJavaCommittedHoldsNoRows(t *testing.T) {
 	})
 }
 
-// A transaction that Java began, with its branches and locks, goes on here: with the
-// lock keys that Java keeps nowhere, and in the order of registration although this
-// node's clock is ahead.
+// Qiao can continue a transaction that Java began, with its branches and locks. The lock keys, which Java does not
+// store, are rebuilt. The branches stay in the order of their registration, although this node's clock is ahead.
 func TestATransactionThatJavaBeganGoesOn(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -274,7 +273,8 @@ func TestATransactionThatJavaBeganGoesOn(t *testing.T) {
 		state = load(t, s, x)
 		require.EqualValues(t, 800, state.Branches[3].ID)
 
-		// A branch goes with its rows and no others; a late lock goes with the last.
+		// Removing a branch releases only that branch's rows. A lock that Java adds late is released with the last
+		// branch.
 		require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: x, Revision: state.Revision, Remove: []int64{800}}))
 		require.Empty(t, java.holder("t:4"))
 		require.Equal(t, x, java.holder("t:1"))
@@ -285,8 +285,7 @@ func TestATransactionThatJavaBeganGoesOn(t *testing.T) {
 	})
 }
 
-// Without any Java coordinator any more, what it left is due: what is out of time, and
-// what is decided.
+// When no Java coordinator is left, its timed-out transactions and its decided transactions become due.
 func TestWhatADeadJavaCoordinatorLeftIsDue(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -302,7 +301,7 @@ func TestWhatADeadJavaCoordinatorLeftIsDue(t *testing.T) {
 			java.setStatus(x, status)
 			want = append(want, x)
 		}
-		java.begin(2000, now, time.Minute) // in time
+		java.begin(2000, now, time.Minute) // has not timed out
 		busy := java.begin(2001, now, time.Minute)
 		java.setStatus(busy, protocol.StatusCommitting)
 		java.exec("UPDATE global_table SET gmt_modified=" + fmt.Sprintf(s.dialect.ago, javaQuiet+5) + " WHERE transaction_id<2000")
@@ -314,7 +313,7 @@ func TestWhatADeadJavaCoordinatorLeftIsDue(t *testing.T) {
 		}
 		require.ElementsMatch(t, want, due(t, s, now), "until something is done, and once each")
 
-		// What this node began and Java decided does not wait for the time-out.
+		// A transaction that this node began and Java decided is due immediately, not at its timeout.
 		mine := begin(t, s, 3000, "t:1")
 		later := moveTo(&mine, protocol.StatusBegin)
 		later.Global.DueAt = now.Add(time.Hour).UnixMilli()
@@ -324,8 +323,8 @@ func TestWhatADeadJavaCoordinatorLeftIsDue(t *testing.T) {
 	})
 }
 
-// Java writes a status without a look at the one that is there. What this program has
-// decided stands; where it had not decided, Java's decision does.
+// Java writes a status without checking the current status. If Qiao has already decided the transaction, Qiao's
+// decision stands. Otherwise Java's decision does.
 func TestADecisionThatJavaOverwritesStands(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -362,8 +361,8 @@ func TestADecisionThatJavaOverwritesStands(t *testing.T) {
 	})
 }
 
-// A transaction that this program decided and Java finished answers with its outcome;
-// one that Java decided is unknown, as it is to Java. Nothing of them is left.
+// If Qiao decided a transaction and Java then finished and removed it, Load returns its outcome. If Java decided it,
+// the transaction is unknown, as it is to Java. In both cases, reap deletes the remaining rows.
 func TestWhatJavaFinishedAndRemovedAnswers(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		var log bytes.Buffer
@@ -399,14 +398,14 @@ func TestWhatJavaFinishedAndRemovedAnswers(t *testing.T) {
 		require.Empty(t, ids(t, s.db, "SELECT transaction_id FROM qiao_global"))
 		require.Empty(t, ids(t, s.db, "SELECT branch_id FROM qiao_branch"))
 		require.EqualValues(t, 3, s.Stats().Tombstones)
-		for x, outcome := range xids { // a commit of Java's may have overtaken the time-out
+		for x, outcome := range xids { // a timed-out transaction gets a warning, because Java's commit may have overwritten the rollback
 			require.Equal(t, outcome == protocol.StatusTimeoutRollbacked, strings.Contains(log.String(), "check their data\" xid="+x), "%s", &log)
 		}
 	})
 }
 
-// A branch that Java registers after the end of its transaction is told to do as the
-// others did: the transaction comes back as it was decided.
+// If Java registers a branch after its transaction has ended, the transaction is recreated with its original decision.
+// The late branch is then committed or rolled back like the other branches.
 func TestALateBranchComesBack(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -447,7 +446,7 @@ func TestALateBranchComesBack(t *testing.T) {
 		require.False(t, gone.Exists())
 		require.Equal(t, unknown, java.holder("t:4000"), "how it ended is not known")
 
-		// A lock without a branch goes when the branch has not come for a while.
+		// A lock without a branch is deleted once it is old enough that no branch will follow.
 		java.lock(xid.New(javaAddress, 5000), 5005, "t:5000", "t:5001")
 		java.exec("UPDATE lock_table SET gmt_create=" + fmt.Sprintf(s.dialect.ago, lostLock+5) + " WHERE pk='5000'")
 		require.NoError(t, s.reap(t.Context()))
@@ -456,7 +455,7 @@ func TestALateBranchComesBack(t *testing.T) {
 	})
 }
 
-// However many branches there are whose transactions nobody knows any more, one of a transaction that is known comes back.
+// A late branch of a transaction with a known outcome is repaired, however many branches of unknown transactions exist.
 func TestALateBranchComesBackBesideManyOfNobody(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -477,8 +476,8 @@ func TestALateBranchComesBackBesideManyOfNobody(t *testing.T) {
 	})
 }
 
-// acquire and release are what a Java coordinator does about once a second for each
-// kind of work.
+// acquire takes the row of distributed_lock for w, and reports whether it succeeded. A Java coordinator takes and
+// releases each row about once a second.
 func (j asJava) acquire(w work) bool {
 	j.t.Helper()
 	tx, err := j.s.db.BeginTx(j.t.Context(), nil)
@@ -510,7 +509,8 @@ func (j asJava) present() bool {
 	return j.s.node.java.present()
 }
 
-// quiet opens a store that does not watch by itself, and from which no time takes anything, however busy the machine is.
+// quiet opens a store that runs no periodic checks. Its lease, its holds and its memory of Java do not expire, however
+// busy the machine is.
 func quiet(t *testing.T, cfg Config) *Store {
 	t.Helper()
 	cfg.Lease = time.Hour
@@ -523,7 +523,7 @@ func quiet(t *testing.T, cfg Config) *Store {
 // pair is two nodes on one database.
 type pair [2]*Store
 
-// change alters what they know of Java.
+// change calls f for both nodes, holding the lock on each node's javaTracker.
 func (p pair) change(f func(*node)) {
 	for _, s := range p {
 		s.node.java.mu.Lock()
@@ -532,8 +532,8 @@ func (p pair) change(f func(*node)) {
 	}
 }
 
-// Work that is due is done by one side at a time: what Java does now is not listed
-// here, and what is listed Java cannot take. All nodes know of Java what one knows.
+// Only one side at a time does each kind of due work. Due does not list work that Java is doing, and Java cannot take
+// work that Due has listed. When one node detects Java, all nodes learn of it.
 func TestWorkIsSharedWithJava(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s, other := quiet(t, cfg), quiet(t, cfg)
@@ -558,7 +558,7 @@ func TestWorkIsSharedWithJava(t *testing.T) {
 		require.True(t, java.acquire(rollingBack), "which is other work")
 		java.release(rollingBack)
 
-		// A time-out waits for a commit that Java may be in the middle of.
+		// A timeout is delayed, because Java may be in the middle of a commit.
 		late := java.begin(2000, now.Add(-time.Second), 0)
 		require.NotContains(t, mine(), late)
 		java.exec("UPDATE global_table SET begin_time=? WHERE xid=?", now.Add(-grace).UnixMilli(), late)
@@ -566,13 +566,13 @@ func TestWorkIsSharedWithJava(t *testing.T) {
 		require.False(t, java.acquire(timeOuts))
 		require.False(t, java.acquire(rollingBack), "the rollback follows")
 
-		// What Java is committing or rolling back on a request is left to it.
+		// A transaction that Java is committing or rolling back at a client's request is left to Java.
 		for status, left := range map[protocol.GlobalStatus]work{protocol.StatusCommitting: leftCommitting, protocol.StatusRollbacking: leftRollingBack} {
 			x := java.begin(3000+int64(status), now.Add(-time.Minute), time.Hour)
 			java.setStatus(x, status)
 			java.exec("UPDATE global_table SET gmt_modified="+fmt.Sprintf(s.dialect.ago, 60)+" WHERE xid=?", x)
 			require.NotContains(t, mine(), x)
-			load(t, s, x) // as a client's question does
+			load(t, s, x) // as when a client asks for the status
 			require.NotContains(t, mine(), x)
 			java.exec("UPDATE global_table SET begin_time=? WHERE xid=?", now.Add(-javaDead).UnixMilli(), x)
 			require.Contains(t, mine(), x)
@@ -580,7 +580,7 @@ func TestWorkIsSharedWithJava(t *testing.T) {
 			java.remove(x)
 		}
 
-		// Java gets its turns, but never at time-outs.
+		// Java gets a turn at each kind of work, except for timeouts.
 		both := pair{s, other}
 		both.change(func(n *node) {
 			for _, w := range n.java.taken {
@@ -600,7 +600,8 @@ func TestWorkIsSharedWithJava(t *testing.T) {
 	})
 }
 
-// Nodes take work together, and the first that gives it back lets Java have its turn: the others do not go on beside it.
+// Several nodes hold a kind of work together. When the first node releases it to give Java a turn, the other nodes must
+// stop that work too.
 func TestWorkThatAnotherNodeGaveBackIsJavas(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s, other := quiet(t, cfg), quiet(t, cfg)
@@ -620,8 +621,8 @@ func TestWorkThatAnotherNodeGaveBackIsJavas(t *testing.T) {
 	})
 }
 
-// A Java coordinator is forgotten when it has left no trace for a while; then all work
-// is this program's, and nothing is taken.
+// A Java coordinator is forgotten when it has left no trace for a while. Qiao then does all work, without taking rows
+// of distributed_lock.
 func TestAJavaCoordinatorIsForgotten(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := quiet(t, cfg)
@@ -650,7 +651,8 @@ func TestAJavaCoordinatorIsForgotten(t *testing.T) {
 	})
 }
 
-// The database's clock is put back, or another server takes over whose clock is behind. What a Java coordinator does is noticed all the same.
+// A Java coordinator is still detected after the database's clock is set back, or after a failover to a server whose
+// clock is behind.
 func TestAJavaCoordinatorIsSeenAfterTheClockWasPutBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := newJava(&node{s: &Store{cache: &recordCache{}}}, Config{})
@@ -667,7 +669,7 @@ func TestAJavaCoordinatorIsSeenAfterTheClockWasPutBack(t *testing.T) {
 	})
 }
 
-// A node that dies with work taken does not keep Java from it.
+// A node that stops or dies while it holds a kind of work does not keep Java from taking that work.
 func TestADeadNodesWorkIsFree(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := quiet(t, cfg)
@@ -686,13 +688,13 @@ func TestADeadNodesWorkIsFree(t *testing.T) {
 		require.True(t, java.present())
 		_, err = again.node.java.use(t.Context(), committed)
 		require.NoError(t, err)
-		java.exec("UPDATE distributed_lock SET expire=1") // its time is over
+		java.exec("UPDATE distributed_lock SET expire=1") // the hold has expired
 		require.True(t, java.acquire(committed))
 	})
 }
 
-// A Java coordinator takes a worker id without asking. The node that has it takes
-// another, and keeps its lease.
+// A Java coordinator picks its worker id without checking for conflicts. A node with the same worker id switches to
+// another id, and keeps its lease.
 func TestAWorkerIDThatJavaHasIsGivenUp(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		cfg.Address = "10.0.0.1:8091"
@@ -715,9 +717,9 @@ func TestAWorkerIDThatJavaHasIsGivenUp(t *testing.T) {
 	})
 }
 
-// A Java coordinator whose store.db.distributedLockTable is blank, or names another table,
-// leaves no trace in distributed_lock. What it does to a transaction that this node
-// remembers is noticed all the same: nothing is decided, or registered, beside it.
+// A Java coordinator whose store.db.distributedLockTable is blank, or names another table, leaves no trace in
+// distributed_lock. Its changes to a cached transaction must still be detected, so that no decision or registration is
+// based on the stale record.
 func TestAJavaCoordinatorThatTakesNoRows(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		id := int64(0)
@@ -728,7 +730,7 @@ func TestAJavaCoordinatorThatTakesNoRows(t *testing.T) {
 		} {
 			var log bytes.Buffer
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			s := quiet(t, cfg) // it knows of no other program
+			s := quiet(t, cfg) // a new store, which has not yet detected another program
 			for _, next := range []func(state storage.State) *storage.Batch{
 				func(state storage.State) *storage.Batch {
 					return &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{{ID: id + 60, Type: protocol.TypeTCC, ResourceID: "credit"}}}

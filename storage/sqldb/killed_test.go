@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// A database that is killed under load loses nothing that was acknowledged, and the
-// store goes on by itself when it is back.
+// If the database is killed under load, no acknowledged Batch is lost. The store recovers by itself when the database
+// is back.
 func TestTheDatabaseIsKilled(t *testing.T) {
 	server, dsn := testenv.OwnMariaDB(t)
 	s := open(t, Config{Type: "mariadb", DSN: dsn, CreateTables: true})
@@ -56,8 +56,8 @@ func TestTheDatabaseIsKilled(t *testing.T) {
 	t.Logf("%d transactions were acknowledged", found)
 }
 
-// When the clocks of the database's place are put back by an hour, the lease of a node that has just died ends as ever: another takes
-// its address and its transactions.
+// The lease of a node that has just died must expire on time, even if daylight saving time ends in the database's time
+// zone. Another node can then take over its address and its transactions.
 func TestTheClocksArePutBack(t *testing.T) {
 	t.Setenv("TZ", "Europe/Berlin")
 	_, dsn := testenv.OwnMariaDB(t)
@@ -71,8 +71,8 @@ func TestTheClocksArePutBack(t *testing.T) {
 	require.NoError(t, next.Close())
 }
 
-// A database that is to have a replica confirm each commit has the commit all the same when the store's patience ends. It is not
-// acknowledged, and nothing that follows from it, until the replica is there.
+// A database that waits for a replica to confirm each commit keeps the commit, even if the store times out first. Until
+// the replica is back, the store must neither acknowledge that commit nor return results that depend on it.
 func TestAReplicaIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	testenv.Together(t, map[string]func(*testing.T){
@@ -102,7 +102,8 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 	}
 	alter(away)
 	if cfg.Type == "postgresql" {
-		// Commits wait once the checkpointer has read the setting. It is signalled with the sessions, and reads it before its next checkpoint.
+		// Commits start to wait once the checkpointer has read the setting. The checkpointer gets the reload signal
+		// together with the sessions, and reads the setting before its next checkpoint.
 		require.Eventually(t, func() bool {
 			var names string
 			return s.db.QueryRowContext(t.Context(), "SHOW synchronous_standby_names").Scan(&names) == nil && names != ""
@@ -120,7 +121,7 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 		return err == nil && state.Revision == 2
 	}, time.Minute, 10*time.Millisecond)
 
-	require.Eventually(t, func() bool { // the time-out is short
+	require.Eventually(t, func() bool { // retry, because the store's timeout is short
 		s.doubted.Store(mark)
 		var doubts []int64
 		err := s.confirmed(t.Context(), func() error { doubts = append(doubts, s.doubted.Load()); return nil })
@@ -128,8 +129,8 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 	}, time.Minute, 10*time.Millisecond, "it reads again after the wait, which may have ended on another primary")
 }
 
-// writeUntil begins transactions and adds branches until ctx ends, and returns what
-// was acknowledged.
+// writeUntil begins transactions and adds branches until ctx ends. It returns the states that the store has
+// acknowledged.
 func writeUntil(ctx context.Context, s *Store, writer int64) []storage.State {
 	var states []storage.State
 	for id := int64(1); ctx.Err() == nil; id++ {

@@ -17,7 +17,7 @@ const fewBranches = 16
 // that another program has added without leaving a trace.
 //
 // Every change of status counts the rows. Other steps count less often the more branches there are: with 48 branches,
-// every fourth step does. The end of a transaction has a separate check, in changeWriter.end.
+// every fourth step does. The end of a transaction has a separate check, in changeWriter.deleteFinished.
 func recounts(r *record, b *storage.Batch) bool {
 	return b.Global != nil && (b.Global.Status != r.Global.Status || r.Revision%uint64(1+len(r.Branches)/fewBranches) == 0)
 }

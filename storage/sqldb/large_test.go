@@ -24,7 +24,8 @@ func TestPhaseTwoIsLinear(t *testing.T) {
 	})
 }
 
-// Other transactions of the same group get the rows of a removed branch, but not those that an earlier branch names.
+// When a large transaction removes a branch, other transactions of the same group can lock that branch's rows, except
+// for rows that an earlier branch still locks.
 func TestRowsThatALargeTransactionReleases(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)

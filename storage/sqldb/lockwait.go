@@ -30,7 +30,7 @@ const maxLockTimeouts = 10_000
 // stopAfterLockTimeout reports whether to stop retrying batches that have timed out on a lock.
 //
 // A group of several Batches always stops, so that the writer can split it. For a single Batch, the transaction is
-// remembered as blocked, and the Batch is retried only while no other request is waiting. others reports whether
+// remembered as blocked, and the Batch is retried only while no other request is waiting. othersWaiting reports whether
 // requests are waiting outside the queue.
 func (s *Store) stopAfterLockTimeout(batches []*storage.Batch, others bool) bool {
 	if len(batches) > 1 {
@@ -88,6 +88,7 @@ func (s *Store) lockNow(ctx context.Context, x string) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }() // nothing was written
+	// The id 0 keeps the IN list from being empty if x is malformed.
 	all := []*statement{in(s.dialect.statement("SELECT xid FROM qiao_global WHERE transaction_id IN "), append(idsOf([]string{x}), 0))}
 	for _, table := range []string{"global_table", "branch_table", "lock_table"} {
 		all = append(all, s.dialect.statement("SELECT xid FROM "+table+" WHERE xid=").param(x))

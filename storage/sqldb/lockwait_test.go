@@ -12,11 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Who keeps the rows of one transaction locked, as somebody at a console may for minutes,
-// holds up that one: its callers are told why, and all others go on.
+// A person at an SQL console may keep the rows of one transaction locked for minutes. Only that transaction is blocked,
+// and its callers get an error that explains why.
 func TestALockedRowHoldsUpItsTransactionOnly(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		cfg.Timeout = 15 * time.Second // a fifth of it for each lock
+		cfg.Timeout = 15 * time.Second // the lock timeout is a fifth of this
 		s := open(t, cfg)
 		locked := begin(t, s, 100, "t:1")
 		console, err := s.db.BeginTx(t.Context(), nil)
@@ -44,18 +44,18 @@ func TestALockedRowHoldsUpItsTransactionOnly(t *testing.T) {
 	})
 }
 
-// A row that somebody has edited into nonsense concerns its transaction alone, and the error
-// says what to write. While somebody keeps writers out of a table the store says so.
+// A row that has been edited into an invalid state affects only its own transaction, and the error says how to correct
+// it. While another session locks a table against writes, the store reports that.
 func TestTheTablesAreEdited(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		cfg.Timeout = 15 * time.Second // a fifth of it for each lock
+		cfg.Timeout = 15 * time.Second // the lock timeout is a fifth of this
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
 		edit := func(tx querier, statement string) {
 			_, err := tx.ExecContext(t.Context(), statement)
 			require.NoError(t, err)
 		}
-		edit(s.db, "UPDATE distributed_lock SET lock_value='by hand'") // as docs/store-failures.md has it
+		edit(s.db, "UPDATE distributed_lock SET lock_value='by hand'") // as docs/store-failures.md instructs
 		edit(s.db, "UPDATE branch_table SET branch_type='AT2'")
 		decide := &storage.Batch{XID: state.XID, Revision: state.Revision, UnlockAll: true}
 		outcomes := written(s, decide, locking(200, "t:2"))
@@ -79,8 +79,8 @@ func TestTheTablesAreEdited(t *testing.T) {
 	})
 }
 
-// A coordinator whose database was away for longer than its lease goes on, and so does
-// one whose row in qiao_node somebody has deleted.
+// A coordinator recovers if its database was unreachable for longer than its lease, or if its row in qiao_node was
+// deleted.
 func TestANodeTakesItsLeaseUpAgain(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		cfg.Address = "10.0.0.1:8091"
@@ -105,7 +105,7 @@ func TestANodeTakesItsLeaseUpAgain(t *testing.T) {
 		require.NoError(t, s.Apply(t.Context(), locking(200, "t:2")))
 		require.NoError(t, s.Err())
 
-		// It took another worker id, and the answer was lost.
+		// Simulate that the node has leased another worker id, but the database's response was lost.
 		_, err = s.db.ExecContext(t.Context(), "UPDATE qiao_node SET worker=7")
 		require.NoError(t, err)
 		require.Eventually(t, func() bool {
@@ -115,8 +115,8 @@ func TestANodeTakesItsLeaseUpAgain(t *testing.T) {
 	})
 }
 
-// A coordinator that was started in the place of one that stands still, or died, has the
-// address for itself: the other one ends when it goes on, and its remains harm nobody.
+// A coordinator that replaces a stalled or dead coordinator becomes the only owner of the address. If the old
+// coordinator resumes, it fails, and its leftover rows do no harm.
 func TestANodeIsReplaced(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		cfg.Address = "10.0.0.1:8091"

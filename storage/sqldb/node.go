@@ -108,7 +108,7 @@ func (n *node) Take(ctx context.Context, worker int) (bool, error) {
 	return err == nil, err
 }
 
-// renewed extends n.until after a successful renewal that was sent at asked.
+// renewed extends n.until after a successful renewal that was sent at sentAt.
 func (n *node) renewed(asked time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -23,14 +23,14 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// onEach runs the test on an empty database of every kind, at the same time.
+// onEach runs the test concurrently on an empty database of every kind.
 func onEach(t *testing.T, test func(t *testing.T, cfg Config)) {
 	t.Helper()
 	on(t, test, "MariaDB", "MySQL", "PostgreSQL")
 }
 
-// onEachDialect is onEach for what the servers of one dialect do alike: every statement that
-// the test needs is also in one that runs on all of them.
+// onEachDialect is like onEach, but skips MySQL unless -long is set. Use it only if MySQL and MariaDB behave alike in
+// the test, and if another test that runs on every database covers the same statements.
 func onEachDialect(t *testing.T, test func(t *testing.T, cfg Config)) {
 	t.Helper()
 	if *long {
@@ -52,8 +52,8 @@ func on(t *testing.T, test func(t *testing.T, cfg Config), names ...string) {
 	testenv.Together(t, parts)
 }
 
-// open gives a store whose configuration does not say otherwise much time: others may have the
-// processors. Tests that wait for a renewal of its lease hurry it.
+// open opens a store. Unless cfg says otherwise, the lease and the timeout are long, because the machine may be busy. A
+// test that waits for a renewal of the lease must call Hurry.
 func open(t *testing.T, cfg Config) *Store {
 	t.Helper()
 	cfg.Lease, cfg.Timeout = cmp.Or(cfg.Lease, time.Minute), cmp.Or(cfg.Timeout, time.Minute)
@@ -63,10 +63,10 @@ func open(t *testing.T, cfg Config) *Store {
 	return s
 }
 
-// spare is a writer for a group of the test's own, while the store's is idle.
+// spareWriter returns a second writer, with which a test can write its own group while the store's writer is idle.
 func spare(s *Store) *writer { return &writer{s: s} }
 
-// written has Batches written as one group, and returns the outcome of each.
+// writeAsGroup writes the Batches as one group, and returns the outcome of each.
 func written(s *Store, batches ...*storage.Batch) []error {
 	outcomes := make([]error, len(batches))
 	group := make([]request, len(batches))
@@ -92,14 +92,14 @@ func begin(t *testing.T, s *Store, id int64, row string) storage.State {
 	return state
 }
 
-// Nodes on one database have worker ids of their own, see each other's locks, and
-// share what is due; what a dead one had is another's when its lease has ended.
+// Nodes that share a database have different worker ids, see each other's locks, and divide the due transactions. When
+// a dead node's lease expires, another node takes over its share.
 func TestNodesShareADatabase(t *testing.T) {
 	t.Parallel()
 	onEach(t, func(t *testing.T, cfg Config) {
 		one, two := open(t, cfg), open(t, cfg)
 		require.NotEqual(t, one.WorkerID(), two.WorkerID())
-		require.NoError(t, one.node.Look(t.Context())) // sooner than by itself
+		require.NoError(t, one.node.Look(t.Context())) // discover the second node without waiting for a renewal
 		var all []string
 		for i := range 40 {
 			row := "t:" + string(rune('A'+i))
@@ -119,11 +119,11 @@ func TestNodesShareADatabase(t *testing.T) {
 		require.NotEmpty(t, ofTwo)
 		require.ElementsMatch(t, all, append(ofOne, ofTwo...))
 
-		// One that has fallen behind does not keep the other from its own.
+		// A node that has fallen behind does not keep the other node from finding its own due transactions.
 		_, err := one.db.ExecContext(t.Context(), "UPDATE qiao_global SET due_at=1 WHERE xid IN ('"+strings.Join(ofTwo, "','")+"')")
 		require.NoError(t, err)
 		var next []string
-		for range ofTwo { // each call looks at some of the other's
+		for range ofTwo { // each call skips a part of the other node's backlog
 			next, err = one.Due(t.Context(), 2000, 1)
 			if len(next) > 0 {
 				break
@@ -155,11 +155,11 @@ func TestNodesShareADatabase(t *testing.T) {
 	})
 }
 
-// kill ends a node without its giving anything back.
+// kill stops a node without releasing its lease.
 func kill(t *testing.T, s *Store) {
 	t.Helper()
 	s.node.renewing.Lock()
-	s.node.token = "another" // so that it gives back nothing
+	s.node.token = "another" // so that Close does not find the node's row
 	s.node.renewing.Unlock()
 	require.NoError(t, s.Close())
 }
@@ -171,8 +171,8 @@ func expire(t *testing.T, s, killed *Store) {
 	require.NoError(t, err)
 }
 
-// A node whose lease another one took, or whose database was away for too long,
-// writes nothing more and says so.
+// A node that has lost its lease, because another node took it or the database was unreachable for too long, stops
+// writing and reports the failure.
 func TestALostLeaseEndsTheNode(t *testing.T) {
 	t.Parallel()
 	onEachDialect(t, func(t *testing.T, cfg Config) {
@@ -193,9 +193,9 @@ func TestALostLeaseEndsTheNode(t *testing.T) {
 	})
 }
 
-// What a Java coordinator writes into the stock tables moves the transaction, from the
-// moment when it takes its first row of distributed_lock: a Batch from before is
-// refused, and what follows is decided on what is true.
+// Once a Java coordinator has taken its first row of distributed_lock, its writes to Seata's tables count as changes of
+// the transaction. A Batch that was decided before such a write is refused, and later decisions are based on the new
+// state.
 func TestWhatAnotherProgramWritesIsNoticed(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -240,8 +240,7 @@ func TestWhatAnotherProgramWritesIsNoticed(t *testing.T) {
 	})
 }
 
-// A text that a column does not take is refused with the column's name, and a
-// database without the tables with the table's.
+// The error for a string that does not fit its column names the column. The error for a missing table names the table.
 func TestTablesAreChecked(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		missing := cfg
@@ -266,7 +265,7 @@ func TestTablesAreChecked(t *testing.T) {
 	})
 }
 
-// Rows that differ in case, or in spaces at the end, are different rows.
+// Row keys that differ only in case, or in trailing spaces, are different rows.
 func TestRowsAreComparedByTheByte(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -277,8 +276,7 @@ func TestRowsAreComparedByTheByte(t *testing.T) {
 	})
 }
 
-// A Java coordinator orders branches by gmt_create: it ascends even when the clock
-// does not.
+// A Java coordinator orders branches by gmt_create, so that column must increase even when the clock does not.
 func TestCreationAscends(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -309,8 +307,7 @@ func ids(t *testing.T, db *sql.DB, statement string) []int64 {
 	return list
 }
 
-// While a database takes no writes nothing is written, and when it takes them again
-// the store goes on.
+// While the database is read-only, nothing is written. The store recovers when the database accepts writes again.
 func TestADatabaseThatIsReadOnly(t *testing.T) {
 	s := open(t, Config{Type: "postgresql", DSN: testenv.PostgreSQL(t), CreateTables: true, watch: time.Hour}) // so that nothing else connects
 	conn, err := s.db.Conn(t.Context())
@@ -323,15 +320,16 @@ func TestADatabaseThatIsReadOnly(t *testing.T) {
 		require.NoError(t, err)
 	}
 	readOnly("on")
-	s.closeIdleConnections() // the next ones are read-only
+	s.closeIdleConnections() // new connections are read-only
 	b := &storage.Batch{XID: xid.New("10.0.0.1:8091", 200), Global: &storage.Global{ID: 200, Status: protocol.StatusBegin, BeganAt: 1, TimeoutMillis: 1}}
 	require.ErrorIs(t, s.Apply(t.Context(), b), storage.ErrUnavailable)
 	readOnly("off")
 	require.NoError(t, s.Apply(t.Context(), b), "on a new connection")
 }
 
-// A replica that takes over may lack the last steps, and another node goes on from what it has. The node that took the lost step
-// must not take that for its own, although both have one number.
+// A replica that takes over may lack the last Batches, and another node then continues from the older state. That node
+// reuses the number of a lost revision. The node that wrote the lost revision must not mistake the new revision for its
+// own.
 func TestARevisionThatWasLostComesAgain(t *testing.T) {
 	t.Parallel()
 	onEachDialect(t, func(t *testing.T, cfg Config) {
@@ -362,8 +360,8 @@ func TestARevisionThatWasLostComesAgain(t *testing.T) {
 	})
 }
 
-// Nodes whose groups have the same transactions, of which each remembers others, wait for
-// each other and not in a circle: PostgreSQL takes a second to find one.
+// Two nodes write groups with the same transactions, but have cached different ones among them. They must lock the rows
+// in the same order and not deadlock, because PostgreSQL takes a second to detect a deadlock.
 func TestNodesLockInOneOrder(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		one, two := open(t, cfg), open(t, cfg)

@@ -47,6 +47,8 @@ func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error 
 	if changed > 0 {
 		return nil
 	}
+
+	// No row has changed. The swap still counts as successful if the note already has the new value.
 	now := ""
 	st := s.dialect.statement("SELECT value FROM qiao_note WHERE kind=").param(n.Kind).add(" AND note_key=").param(n.Key)
 	if err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error { return rows.Scan(&now) }); err != nil {
@@ -146,7 +148,8 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 	return notes, nil
 }
 
-// Kept implements storage.Keeper.
+// Kept implements storage.Keeper. It returns state as this store would keep it, with the texts adapted to their
+// columns.
 func (s *Store) Kept(state storage.State) storage.State {
 	w := &changeWriter{ascii: s.ascii}
 	g := &state.Global

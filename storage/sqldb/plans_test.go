@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// What operators ask for is found by an index, in Seata's own tables as well: a page of
-// transactions costs no more on a table with a million.
+// The queries that serve operators use indexes, also in Seata's own tables. A page of transactions therefore costs no
+// more if the table has a million rows.
 func TestNoQuestionReadsATableWhole(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		stock(t, cfg)
@@ -50,14 +50,14 @@ func TestNoQuestionReadsATableWhole(t *testing.T) {
 			plan := explainedPlan(t, s, st)
 			require.NotContains(t, plan, "Seq Scan", name)
 			require.NotContains(t, plan, "type=ALL", name)
-			if name != "the first ids" { // whose walk along the index ends with the page
+			if name != "the first ids" { // this query scans the index, but stops when the page is full
 				require.NotContains(t, plan, "type=index ", name)
 			}
 		}
 	})
 }
 
-// explainedPlan is the database's plan for a statement, a line for each table.
+// explainedPlan returns the database's query plan for a statement, with one line for each table.
 func explainedPlan(t *testing.T, s *Store, st *statement) string {
 	rows, err := s.db.QueryContext(t.Context(), "EXPLAIN "+st.text.String())
 	require.NoError(t, err)

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// PgBouncer refuses most settings that come with the start of a connection. Where it gives
-// each transaction another session the store works, and says what to change.
+// The store can connect through PgBouncer, which refuses most startup parameters. If PgBouncer gives each SQL
+// transaction a different session, the store works, and warns about the setting to change.
 func TestBehindPgBouncer(t *testing.T) {
 	for mode, warning := range map[string]string{"session": "", "transaction": "set pool_mode to session"} {
 		t.Run(mode, func(t *testing.T) {

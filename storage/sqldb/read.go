@@ -101,7 +101,7 @@ func valueBytes(value any) int64 {
 	case storage.RowKey:
 		return literalBytes(string(v))
 	}
-	return 20
+	return 20 // the length of the longest int64
 }
 
 // query runs a statement, and calls row for each result row.
@@ -116,6 +116,7 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	g.before = make(map[string]*record)
 	g.tombstones = make(map[int64]tombstone)
 	g.holders = make(map[storage.RowKey]holder)
+
 	others := g.xids()
 	var known map[string]*record
 	var begun []int64
@@ -130,10 +131,12 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	if err != nil {
 		return fmt.Errorf("read the transactions: %w", err)
 	}
+
 	if foreign {
 		s.node.java.wrote(g.micros / 1000)
 	}
 	if s.cache.foreign() {
+		// The cached records cannot be trusted. Dropping them makes readRest read these transactions in full.
 		for x := range known {
 			delete(g.before, x)
 		}
@@ -166,7 +169,7 @@ func (g *group) beginnings(xids []string) (begun []int64, others []string) {
 // record was stale, the locks of branches that other programs have registered, and the tombstones of missing
 // transactions. It also adopts foreign writes.
 //
-// known holds the cached records, and others lists the XIDs that have been read in full.
+// cached holds the cached records, and uncachedXIDs lists the transactions that have been read in full.
 func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[string]*record, others []string) error {
 	d := s.dialect
 	var changed []string
@@ -182,6 +185,7 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[st
 			return fmt.Errorf("read the transactions that others changed: %w", err)
 		}
 	}
+
 	read := make(map[string]*record)
 	var missing []string
 	for _, x := range slices.Concat(changed, others) {
@@ -202,6 +206,7 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[st
 		}
 		r.adoptForeignWrite()
 	}
+
 	if err := d.runQueries(ctx, tx, askTombstones(d, idsOf(missing), g.tombstones)...); err != nil {
 		return fmt.Errorf("read the tombstones: %w", err)
 	}
@@ -219,16 +224,16 @@ func idsOf(xids []string) (ids []int64) {
 	return ids
 }
 
-// lockAll returns the queries that lock the group's rows in qiao_global, and validate the cached records in known.
-// Every group locks these rows before any others, in the order of their ids. Nodes therefore wait for each other here,
-// and cannot deadlock.
+// lockQueries returns the queries that lock the group's rows in qiao_global, and validate the cached records. Every
+// group locks these rows before any others, in the order of their ids. Nodes therefore wait for each other here, and
+// cannot deadlock.
 //
 // A cached record is copied to g.before if both its revision and its fingerprint match. The revision alone is not
 // enough: a replica that takes over may lack the latest revision, and another node may have reused its number since.
 //
 // A Java coordinator does not increment revisions, and may use a different distributed_lock table, or none. So the
-// queries also compare the status and the number of branches in Seata's tables with the cached record, and set *foreign
-// if they differ. Branches are counted only if recounts asks for it.
+// queries also compare the status and the number of branches in Seata's tables with the cached record, and set
+// *foreignWrite if they differ. Branches are counted only if mustCountBranches asks for it.
 func (g *group) lockAll(d *dialect, known map[string]*record, others []string, foreign *bool) []rowQuery {
 	ids := make(map[int64]*record, len(known)+len(others))
 	for _, id := range idsOf(others) {
@@ -237,7 +242,7 @@ func (g *group) lockAll(d *dialect, known map[string]*record, others []string, f
 	for _, r := range known {
 		ids[r.Global.ID] = r
 	}
-	decided := "0"
+	decided := "0" // an SQL list of the transactions whose branches are counted; the 0 keeps it from being empty
 	for _, b := range g.batches {
 		if r := known[b.XID]; r != nil && recounts(r, b) {
 			decided += "," + strconv.FormatInt(r.Global.ID, 10)
@@ -374,8 +379,8 @@ func into(records map[string]*record) func(*sql.Rows) error {
 	}
 }
 
-// collect is like into, but its callback also returns the XID of each row. Invalid data is stored in record.damage,
-// rather than returned as an error.
+// recordCollector is like scanInto, but its callback also returns the XID of each row. Invalid data is stored in
+// record.damage, rather than returned as an error.
 func collect(records map[string]*record) func(*sql.Rows) (string, error) {
 	return func(rows *sql.Rows) (string, error) {
 		one, branch, err := scanRecord(rows)
@@ -424,6 +429,7 @@ func scanRecord(rows *sql.Rows) (*record, *foundBranch, error) {
 		return r, nil, err
 	}
 	g.Labels = storage.ParseLabels(labels)
+	// Report the first invalid column. All valid columns are stored in r.
 	err = cmp.Or(checkID(r),
 		narrow(&g.Status, numbers.status, int64(protocol.StatusStopRollbackOrRollbackRetry), "status in global_table"),
 		narrow(&r.Revision, numbers.revision, math.MaxInt64, "revision in qiao_global"),

@@ -28,6 +28,8 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	return state, nil
 }
 
+// load reads the state of transaction x. A finished transaction has only its outcome, and an unknown transaction has
+// the zero State.
 func (s *Store) load(ctx context.Context, x string) (storage.State, error) {
 	records := make(map[string]*record)
 	st := s.dialect.statement(s.dialect.selectRecords("WHERE g.xid=")).param(x)
@@ -41,9 +43,11 @@ func (s *Store) load(ctx context.Context, x string) (storage.State, error) {
 		}
 		return r.known(ctx, s)
 	}
+
+	// The transaction is not open, so look for its tombstone.
 	_, id, err := xid.Parse(x)
 	if err != nil {
-		return storage.State{}, nil
+		return storage.State{}, nil // no transaction has a malformed XID
 	}
 	tombstones, err := readTombstones(ctx, retryingQuerier{s}, s.dialect, []int64{id})
 	if err != nil {
@@ -78,9 +82,11 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 	var damaged error
 	var overwritten protocol.GlobalStatus
 	err = s.inTransaction(ctx, func(tx *sql.Tx) error {
+		// Reset the results, because this function may be retried.
 		state = storage.State{}
 		damaged = nil
 		overwritten = protocol.StatusUnKnown
+		// A group with one empty Batch locks and reads the transaction, and adopts the foreign write.
 		g := &group{uncached: true, batches: []*storage.Batch{{XID: x}}, results: make([]error, 1), wanted: make([][]storage.RowKey, 1)}
 		if err := g.read(ctx, tx, s); err != nil {
 			return err
@@ -142,8 +148,8 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	// Use confirmed, because a failover could otherwise restore the lock of a row that was reported as free, and its
-	// holder might then be rolled back.
+	// Use readConfirmed, because a failover could otherwise restore the lock of a row that was reported as free, and
+	// its holder might then be rolled back.
 	return s.confirmed(ctx, func() error { return s.checkLocks(ctx, x, rows) })
 }
 

@@ -13,10 +13,10 @@ import (
 const (
 	// buriedFor is the lifetime of the tombstone for a transaction that another program has removed.
 	buriedFor = 3 * time.Minute
-	// lateBranch is the age in seconds at which a branch without a transaction is repaired. A late branch is younger
-	// than the end of its transaction, and by this age its registration has been answered.
+	// lateBranchSeconds is the age at which a branch without a transaction is repaired. Such a late branch was created
+	// after its transaction ended, and by this age its registration has been answered.
 	lateBranch = 1
-	// lostLock is the age in seconds at which a row lock that still has no branch counts as abandoned.
+	// lostLockSeconds is the age at which a row lock that still has no branch counts as abandoned.
 	lostLock = 60
 	// maxReaped limits the number of rows that each repair handles at once.
 	maxReaped = 500
@@ -120,6 +120,7 @@ func (s *Store) reviveLate(ctx context.Context) error {
 	if err != nil {
 		return wrap("find late branches", err)
 	}
+	// The rows are sorted by XID. Revive each transaction once, with all of its late branches.
 	for len(all) > 0 {
 		n := 1
 		for n < len(all) && all[n].xid == all[0].xid {

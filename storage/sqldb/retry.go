@@ -26,7 +26,7 @@ func (a retryingQuerier) ExecContext(ctx context.Context, text string, args ...a
 	return withRetry(ctx, a.s, func() (sql.Result, error) { return a.s.db.ExecContext(ctx, text, args...) })
 }
 
-// withRetry calls ask until it succeeds, ctx ends, or shouldRetry gives up. ask must be idempotent.
+// withRetry calls op until it succeeds, ctx ends, or shouldRetry gives up. op must be idempotent.
 func withRetry[T any](ctx context.Context, s *Store, ask func() (T, error)) (T, error) {
 	for attempt := 1; ; attempt++ {
 		answer, err := ask()

@@ -20,9 +20,9 @@ import (
 type comparison struct {
 	// collation is the column's collation, or "" if different strings are always different keys.
 	collation string
-	// padded is true if trailing spaces are ignored.
+	// ignoresTrailingSpaces is true if "a" and "a " are the same key.
 	padded bool
-	// folded is true if strings can be equal for reasons other than trailing spaces, as 'A' and 'a' can.
+	// foldsCharacters is true if strings can be equal for reasons other than trailing spaces, as 'A' and 'a' can.
 	folded bool
 	// characters is the length of the column.
 	characters int64
@@ -43,7 +43,7 @@ func (w widths) compares(ctx context.Context, q querier, d *dialect) (comparison
 	return c, nil
 }
 
-// text returns an SQL expression for text in the column's character set and collation.
+// collated returns an SQL expression for text in the column's character set and collation.
 func (c comparison) text(d *dialect, text string) string {
 	charset, _, _ := strings.Cut(c.collation, "_")
 	return d.statement("CONVERT(").string(text).add(" USING " + charset + ") COLLATE " + c.collation).text.String()
@@ -75,7 +75,7 @@ func (c classes) of(row storage.RowKey) storage.RowKey {
 const maxWeights = 100
 
 // classes groups the given row keys into equivalence classes. It sorts rows in place, and queries the database only if
-// c.folded is set.
+// c.foldsCharacters is set.
 func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) (classes, error) {
 	if !c.folded && !c.padded {
 		return nil, nil
@@ -143,7 +143,7 @@ func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []sto
 
 // classify computes g.classes for all row keys that concern the group: the wanted rows, the rows that its transactions
 // hold, and the rows found in lock_table. It then replaces the keys of g.holders and g.wantedRows with their
-// representatives, and sets g.found.
+// representatives, and sets g.storedHolders.
 func (g *group) classify(ctx context.Context, q querier, d *dialect, c comparison) error {
 	rows := g.rows()
 	for row := range g.holders {
@@ -169,7 +169,7 @@ func (g *group) classify(ctx context.Context, q querier, d *dialect, c compariso
 	return nil
 }
 
-// holders returns all with each row key replaced by its representative.
+// rekey returns holders with each row key replaced by its representative.
 func (c classes) holders(all map[storage.RowKey]holder) map[storage.RowKey]holder {
 	if c == nil {
 		return all

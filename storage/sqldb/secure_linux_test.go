@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A database that wants TLS, with a certificate of the company's own authority.
+// The store can connect to a database that requires TLS, and whose certificate comes from a private authority.
 func TestMariaDBOverTLS(t *testing.T) {
 	t.Parallel()
 	a := testenv.NewAuthority(t)

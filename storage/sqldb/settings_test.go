@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// execOn runs a statement on a connection of its own.
+// execOn runs a statement on a separate connection.
 func execOn(t *testing.T, cfg Config, statement string) {
 	t.Helper()
 	db, err := dialects[cfg.Type].open(cfg.DSN, time.Minute, nil)
@@ -28,8 +28,8 @@ func execOn(t *testing.T, cfg Config, statement string) {
 	require.NoError(t, err, statement)
 }
 
-// parks has a transaction wait for an operator, with a reason, and returns the reason as
-// the store then has it.
+// parkWithReason begins a transaction, and marks its rollback as failed for the given reason, so that it waits for an
+// operator. It returns the reason as the store has kept it.
 func parks(t *testing.T, s *Store, id int64, reason string) string {
 	t.Helper()
 	state := begin(t, s, id, fmt.Sprintf("t:%d", id))
@@ -42,9 +42,9 @@ func parks(t *testing.T, s *Store, id int64, reason string) string {
 	return kept.Evidence
 }
 
-// Where the default character set is latin1 a transaction is parked with its reason all the
-// same, whatever the language of that. A table of ours that was made with that character
-// set is given another one, or, where that is not allowed, the reason is spelt out.
+// If the database's default character set is latin1, a transaction can still be parked with a reason in any language. A
+// qiao_global table that was created as latin1 is converted. If the conversion is not allowed, the reason is stored
+// with escapes.
 func TestTheCharacterSetIsLatin1(t *testing.T) {
 	const reason = "回滚失败: 行已被修改 🌉"
 	onEach(t, func(t *testing.T, cfg Config) {
@@ -89,7 +89,8 @@ func TestTheCharacterSetIsLatin1(t *testing.T) {
 	})
 }
 
-// A database may be set to lose what it acknowledges, and MariaDB is, as soon as it has a binary log. Or reads may come from a replica.
+// The store warns if the database is configured so that it can lose acknowledged commits, as MariaDB is by default once
+// it has a binary log. It also warns if reads may come from a replica.
 func TestADatabaseThatLosesSteps(t *testing.T) {
 	t.Parallel()
 	_, dsn := testenv.OwnMariaDB(t, "--innodb-flush-log-at-trx-commit=2", "--log-bin", "--read-only")
@@ -107,8 +108,8 @@ func TestADatabaseThatLosesSteps(t *testing.T) {
 	require.NoError(t, query(t.Context(), s.db, s.dialect.statement(s.dialect.replica), func(rows *sql.Rows) error { return rows.Scan(&s.splits) }))
 }
 
-// refusesBridge: a text that the tables do not have is not changed on its way, and its
-// transaction can go on.
+// requireEmojiRefused checks that the store refuses a string with a character that the tables cannot hold, instead of
+// altering it. The transaction must remain unchanged.
 func refusesBridge(t *testing.T, s *Store) {
 	t.Helper()
 	state := begin(t, s, 1000, "t:1000")
@@ -123,8 +124,8 @@ func refusesBridge(t *testing.T, s *Store) {
 	require.Equal(t, state, load(t, s, state.XID))
 }
 
-// Seata's older scripts make tables without the characters that need four bytes. A
-// server that is not strict writes question marks for them.
+// Seata's older scripts create tables that cannot hold four-byte UTF-8 characters. A server that is not in strict mode
+// would store question marks for them.
 func TestTablesLackCharacters(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		if cfg.Type == "postgresql" {
@@ -151,8 +152,8 @@ func TestALongNameIsTruncated(t *testing.T) {
 	})
 }
 
-// nameOf begins a transaction with a name and returns how the store has that. A name is for
-// people: what the tables lack of it keeps no transaction from its beginning.
+// storedName begins a transaction with the given name, and returns the name as it was stored. The name is only
+// descriptive, so characters that the table cannot hold must not prevent the begin.
 func nameOf(t *testing.T, s *Store, name string) (kept string) {
 	t.Helper()
 	require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: xid.New("10.0.0.1:8091", 2000), At: 1, Global: &storage.Global{
@@ -163,7 +164,7 @@ func nameOf(t *testing.T, s *Store, name string) (kept string) {
 	return kept
 }
 
-// A server may take no table without a primary key.
+// A database server may be configured to refuse tables without a primary key.
 func TestEachTableNeedsAPrimaryKey(t *testing.T) {
 	dsn, err := mysql.ParseDSN(testenv.MySQL(t))
 	require.NoError(t, err)

@@ -72,6 +72,7 @@ func (s *statement) param(arg any) *statement {
 // timestamp appends a timestamp expression for a time in Unix microseconds.
 func (s *statement) timestamp(micros int64) *statement {
 	s.add(s.d.moment[0]).number(micros / 1_000_000).add(".")
+	// Write the fraction with six digits: adding 1,000,000 supplies the leading zeros, and [1:] drops the extra 1.
 	var digits [8]byte
 	s.text.Write(strconv.AppendInt(digits[:0], 1_000_000+micros%1_000_000, 10)[1:])
 	return s.add(s.d.moment[1])

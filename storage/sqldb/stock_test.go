@@ -15,9 +15,9 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-// stock makes of our own tables what Seata's scripts make, 1.8.0's as 2.2.0's: their
-// widths; in MySQL the collation of the database; in PostgreSQL one cluster for a
-// group; and free rows in distributed_lock.
+// useSeataSchema alters Qiao's tables to match the tables that the scripts of Seata 1.8.0 and 2.2.0 create. The columns
+// get Seata's widths, and distributed_lock gets free rows. In MySQL, the columns get the database's collation. In
+// PostgreSQL, a service group can have only one cluster.
 func stock(t *testing.T, cfg Config) {
 	t.Helper()
 	require.NoError(t, open(t, cfg).Close())
@@ -48,7 +48,7 @@ func stock(t *testing.T, cfg Config) {
 	}
 	if d == postgresqlDialect {
 		exec("ALTER TABLE vgroup_table DROP CONSTRAINT idx_vgroup_namespace_cluster, ADD PRIMARY KEY (vGroup)")
-		exec("ALTER INDEX idx_branch_table_xid RENAME TO idx_xid") // before 2.1
+		exec("ALTER INDEX idx_branch_table_xid RENAME TO idx_xid") // the index's name before Seata 2.1
 	}
 	exec("DELETE FROM distributed_lock")
 	for _, w := range []work{timeOuts, committing, rollingBack, committed} {
@@ -56,8 +56,7 @@ func stock(t *testing.T, cfg Config) {
 	}
 }
 
-// Branches keep their order where the column of their moment knows seconds only, as
-// in the tables of Seata 1.0.
+// Branches keep their order even if gmt_create has a resolution of one second, as in the tables of Seata 1.0.
 func TestTheOrderOfBranchesOfOneSecond(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
@@ -81,8 +80,8 @@ func TestTheOrderOfBranchesOfOneSecond(t *testing.T) {
 	})
 }
 
-// On Seata's tables everything works that fits them; what does not is refused with
-// the column's name, and nothing is written.
+// The store works on Seata's own tables as long as the data fits. A string that does not fit is refused with the
+// column's name, and nothing is written.
 func TestSeatasOwnTables(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
 		stock(t, cfg)
@@ -111,7 +110,8 @@ func TestSeatasOwnTables(t *testing.T) {
 	})
 }
 
-// A transaction group's cluster is the latest where the table has room for one only.
+// If vgroup_table can hold only one cluster for a transaction service group, the latest cluster replaces the previous
+// cluster.
 func TestGroupsInSeatasOwnTables(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		stock(t, cfg)
@@ -134,9 +134,9 @@ func TestGroupsInSeatasOwnTables(t *testing.T) {
 	})
 }
 
-// On a column that takes 'A' and 'a' for one row the store locks rows as any other, but for
-// the conflict between the two. (PostgreSQL compares texts by the byte, and in which ways
-// the servers of MySQL's dialect compare them is in TestRowsThatTheDatabaseTakesForOne.)
+// If row_key is case-insensitive, locks work as usual, except that 'A' conflicts with 'a'. This test runs only on
+// MySQL: PostgreSQL compares strings byte by byte, and TestRowsThatTheDatabaseTakesForOne covers the other collations
+// of MySQL and MariaDB.
 func TestConformanceWhereCaseDoesNotCount(t *testing.T) {
 	cfg := Config{Type: "mysql", DSN: testenv.MySQL(t), CreateTables: true}
 	require.NoError(t, open(t, cfg).Close())
@@ -144,8 +144,8 @@ func TestConformanceWhereCaseDoesNotCount(t *testing.T) {
 	conform(t, cfg, storetest.Locks...)
 }
 
-// Rows that the database takes for one exclude each other, within a group as well,
-// belong to one transaction at a time, and are free when its last branch lets go.
+// Row keys that the database treats as equal conflict with each other, also within a group. Only one transaction at a
+// time holds them, and they are free once its last branch has released them.
 func TestRowsThatTheDatabaseTakesForOne(t *testing.T) {
 	parts := make(map[string]func(*testing.T))
 	for name, kind := range map[string]struct {
@@ -176,7 +176,7 @@ func oneHolderOfAll(t *testing.T, s *Store, alike []string) {
 	for round := range 2 {
 		results := make([]error, len(alike))
 		var all sync.WaitGroup
-		for i, row := range alike { // together: some share a group
+		for i, row := range alike { // concurrently, so that some Batches share a group
 			all.Go(func() { results[i] = s.Apply(t.Context(), locking(int64(1000*(round+1)+10*i), row)) })
 		}
 		all.Wait()
@@ -193,7 +193,7 @@ func oneHolderOfAll(t *testing.T, s *Store, alike []string) {
 			require.Contains(t, string(held.Key), pk, "the caller's own row is named")
 		}
 		require.NotEmpty(t, holder)
-		// The same transaction takes all of them, and lets go of them one by one.
+		// The holder locks all of the equal keys, and then releases them one by one.
 		state, err := s.Load(t.Context(), holder)
 		require.NoError(t, err)
 		ids := []int64{state.Branches[0].ID}
@@ -228,7 +228,7 @@ func cut(row string) (table, pk string, ok bool) {
 	return row, "", false
 }
 
-// locking begins a transaction with a branch that locks the row.
+// lockingBatch returns a Batch that begins a transaction with one branch, which locks the given row.
 func locking(id int64, row string) *storage.Batch {
 	return &storage.Batch{XID: xid.New("10.0.0.1:8091", id), At: 1,
 		Global: &storage.Global{ID: id, Status: protocol.StatusBegin, BeganAt: 1, TimeoutMillis: 1000},
@@ -236,8 +236,8 @@ func locking(id int64, row string) *storage.Batch {
 	}
 }
 
-// A row longer than a statement may be is refused before anything is written; many
-// that are long together are written in several statements.
+// A row that is too long for one statement is refused before anything is written. Rows that are only too long in total
+// are written in several statements.
 func TestTheLengthOfStatements(t *testing.T) {
 	_, dsn := testenv.OwnMariaDB(t)
 	cfg := Config{Type: "mariadb", DSN: dsn, CreateTables: true}

@@ -52,8 +52,8 @@ type Config struct {
 
 // Store implements storage.Store on an SQL database that other coordinators may use at the same time.
 //
-// Submit queues Batches for a single writer goroutine (writer.go). Reads run on the caller's goroutine (reads.go). Two
-// more goroutines renew the node's lease (node.go), and watch for Java coordinators (watch.go).
+// Submit queues Batches for a single writer goroutine (writer.go). Reads run on the caller's goroutine (queries.go).
+// Two more goroutines renew the node's lease (node.go), and watch for Java coordinators (watch.go).
 type Store struct {
 	dialect *dialect
 	db      *sql.DB
@@ -91,11 +91,11 @@ type Store struct {
 	// purged is when all expired tombstones were last deleted, by the Batches' clock.
 	purged  atomic.Int64
 	reached atomic.Pointer[dueTransaction] // where the last call of listLaterDue stopped
-	// doubted is the key of the writer's mark while its latest COMMIT is unacknowledged, and 0 otherwise: see
-	// confirmed.
+	// unconfirmedMark is the key of the writer's mark while its latest COMMIT is unacknowledged, and 0 otherwise: see
+	// readConfirmed.
 	doubted atomic.Int64
 
-	ending  <-chan struct{} // closed by end, to stop background work and retries
+	ending  <-chan struct{} // closed by stop, to end background work and retries
 	end     context.CancelFunc
 	closed  atomic.Bool
 	closing sync.Once
@@ -127,6 +127,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	db, err := d.open(cfg.DSN, cfg.Timeout, cfg.PasswordNow)
 	if err != nil {
 		return nil, fmt.Errorf("%w: the DSN: %w", ErrConfig, err)
@@ -139,6 +140,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := s.prepare(ctx, cfg); err != nil {
 		return nil, errors.Join(d.explain(err), db.Close())
 	}
+
 	life, end := context.WithCancel(context.Background())
 	s.ending = life.Done()
 	s.end = end

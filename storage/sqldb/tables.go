@@ -265,8 +265,8 @@ func (s *Store) fitsPacket(b *storage.Batch) error {
 	return err
 }
 
-// text checks that two strings of one row fit into a statement together, and contain only characters that the database
-// accepts. what describes the row in error messages.
+// checkStrings checks that two strings of one row fit into a statement together, and contain only characters that the
+// database accepts. subject describes the row in error messages.
 func (s *Store) text(what, a, b string) error {
 	if n := literalBytes(a) + literalBytes(b); s.packet > 0 && n > s.packet-packetRest {
 		return fmt.Errorf("%w: %s takes up to %d bytes of a statement, and max_allowed_packet is %d: raise it in the database", ErrTooLong, what, n, s.packet)

@@ -118,7 +118,7 @@ func mysqlTLS(query url.Values) (name string, err error) {
 		name, files.CA = "skip-verify", ""
 	case "PREFERRED":
 		name = "preferred"
-	case "DISABLED", "DISABLE":
+	case "DISABLED", "DISABLE": // an empty name turns TLS off
 	case "":
 		if strings.EqualFold(query.Get("useSSL"), "true") {
 			name = "preferred"
@@ -135,13 +135,15 @@ func mysqlTLS(query url.Values) (name string, err error) {
 	if files == (certs.Files{}) {
 		return name, nil
 	}
+
+	// The URL names certificate files, so the driver needs a custom configuration.
 	source, err := certs.Open(files, slog.Default())
 	if err != nil {
 		return "", fmt.Errorf("%w: serverSslCert, sslcert and sslkey in the URL of the database: %w", ErrConfig, err)
 	}
 	c := source.Lasting()
 	c.InsecureSkipVerify = name == "skip-verify"
-	// a server may refuse to resume a session if it has not set up resumption for client certificates
+	// A server may refuse to resume a session if it has not set up resumption for client certificates.
 	c.ClientSessionCache = nil
 	name = fmt.Sprintf("%s %q", name, files)
 	return name, mysql.RegisterTLSConfig(name, c)

@@ -17,8 +17,8 @@ const (
 	reapEvery, reapBesideJava = time.Minute, 3 * time.Second
 )
 
-// watch runs the node's periodic checks until life ends. It detects Java coordinators, maintains this node's rows of
-// distributed_lock, rechecks damaged transactions, and repairs the inconsistencies that other programs leave.
+// watch runs the node's periodic checks until lifetime ends. It detects Java coordinators, maintains this node's rows
+// of distributed_lock, rechecks damaged transactions, and repairs the inconsistencies that other programs leave.
 func (n *node) watch(life context.Context, every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -77,6 +77,9 @@ func (n *node) avoidClash(ctx context.Context) error {
 	if n.address == "" {
 		return nil
 	}
+
+	// Look for an id in this worker's range that another coordinator has generated: a transaction whose XID has another
+	// address, or a branch that has no row in qiao_branch.
 	old := int64(n.WorkerID())
 	from := old << storage.SequenceBits
 	to := (old+1)<<storage.SequenceBits - 1

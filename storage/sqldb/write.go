@@ -32,7 +32,7 @@ func (c *change) write(w *changeWriter) error {
 // it sends nothing more, and keeps that error in err.
 type changeWriter struct {
 	d       *dialect
-	ascii   bool // see Store.ascii
+	ascii   bool // see Store.asciiEvidence
 	widths  widths
 	indexes lockIndexes
 	now     int64 // in Unix microseconds
@@ -88,7 +88,7 @@ func (w *changeWriter) flush() (changed int64) {
 }
 
 // insert adds INSERT statements for rows, as many as their number and size require. values appends the tuple for one
-// row. end is appended to each statement, for example an upsert clause.
+// row. suffix is appended to each statement, for example an upsert clause.
 func insert[T any](w *changeWriter, into string, rows []T, end string, values func(s *statement, row T)) {
 	for len(rows) > 0 {
 		s := w.begin("INSERT INTO ").add(into).add(" VALUES ")
@@ -128,7 +128,8 @@ const (
 	lockColumns   = "lock_table (row_key,xid,transaction_id,branch_id,resource_id,table_name,pk,status,gmt_create,gmt_modified)"
 )
 
-// globals writes global_table: it inserts the begun transactions, and updates the moved transactions.
+// writeGlobals writes global_table: it inserts the rows of the begun transactions, and rewrites the rows of the updated
+// transactions.
 func (w *changeWriter) globals(begun, moved []*record) {
 	global := func(s *statement, r *record) {
 		g := &r.Global
@@ -189,6 +190,7 @@ func (w *changeWriter) evidence(text string) string {
 	return quoted[1 : len(quoted)-1]
 }
 
+// writeBranches inserts, updates and deletes the rows of branch_table, and their companion rows in qiao_branch.
 func (w *changeWriter) branches(c *change) {
 	branch := func(s *statement, b branchRow) {
 		s.add("(").number(b.ID).add(",").string(b.xid).add(",").number(b.id).add(",").string(b.ResourceID).
@@ -224,6 +226,8 @@ func (d *dialect) deletes(table, index string) string {
 	return "DELETE FROM " + table + " WHERE "
 }
 
+// writeLocks deletes the released row locks, inserts the new locks, and marks the locks of transactions that begin to
+// roll back.
 func (w *changeWriter) locks(c *change) {
 	lock := func(s *statement, l lockRow) {
 		resource, table, pk := l.row.Split()
@@ -245,7 +249,7 @@ func (w *changeWriter) locks(c *change) {
 	w.separately("UPDATE lock_table"+w.d.use(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.marks)
 }
 
-// separately is like where, but sends each part of the keys in a separate round trip.
+// whereInSeparately is like whereIn, but sends each part of the keys in a separate round trip.
 func (w *changeWriter) separately(text string, parts [][]int64) {
 	for _, part := range parts {
 		w.flush()
@@ -257,8 +261,8 @@ func (w *changeWriter) separately(text string, parts [][]int64) {
 // end deletes the rows of finished transactions, and flushes the script. Their tombstones must already be in the
 // script.
 //
-// If another program has just added a branch to one of these transactions, end fails with errRaced, and the group is
-// decided again.
+// If another program has just added a branch to one of these transactions, deleteFinished fails with errRaced, and the
+// group is decided again.
 func (w *changeWriter) end(all []ended) {
 	for part := range slices.Chunk(all, maxList) {
 		var xids []string
@@ -282,7 +286,7 @@ func (w *changeWriter) end(all []ended) {
 	w.flush()
 }
 
-// bury inserts tombstones. ifThere is an optional upsert clause.
+// writeTombstones inserts tombstones. onConflict is an optional upsert clause.
 func (w *changeWriter) bury(all []ended, ifThere string) {
 	insert(w, "qiao_tombstone (transaction_id,xid,outcome,expires_at)", all, ifThere,
 		func(s *statement, e ended) { s.tuple(e.id, e.xid, int(e.Outcome), e.ExpiresAt) })

@@ -46,8 +46,8 @@ var limits = shared.Limits[request]{Requests: maxGroup, Size: maxGroupRows, Of: 
 // writers would have smaller groups, and much of the cost of an SQL transaction is fixed.
 type writer struct {
 	s *Store
-	// mark is the key of this writer's row in qiao_ids (see prepareMark). commits is the number that the latest SQL
-	// transaction wrote there, and first is the number with which this writer started.
+	// markKey is the key of this writer's row in qiao_ids (see prepareMark). lastCommit is the number that the latest
+	// SQL transaction wrote there, and firstCommit is the number with which this writer started.
 	mark, commits, first int64
 	// keysPurged is when all expired idempotency keys were last deleted, by the Batches' clock.
 	keysPurged int64
@@ -67,8 +67,8 @@ func (w *writer) write(requests []request) {
 // lock or is full, a single Batch may be at fault. Each Batch is then tried separately.
 func (w *writer) writeAll(requests []request) { w.writeBefore(requests, false) }
 
-// writeBefore implements writeAll. others is true if requests outside the queue may be waiting for this group, as they
-// are after a group was split.
+// writeGroup implements writeAll. othersWaiting is true if requests outside the queue may be waiting for this group, as
+// they are after a group was split.
 func (w *writer) writeBefore(requests []request, others bool) {
 	batches := make([]*storage.Batch, len(requests))
 	for i, r := range requests {
@@ -129,7 +129,7 @@ func (s *Store) classifyFailure(err error, attempt int) (again bool, told error)
 		return false, err
 	}
 	switch s.dialect.failure(err) {
-	case raced:
+	case raced: // handled after the switch, like errRaced
 	case lockTimedOut:
 		return true, fmt.Errorf("%w: %w: %w", storage.ErrUnavailable, errLockTimeout, err)
 	case elsewhere: // after a failover, new connections find the new primary
@@ -169,6 +169,8 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 		return false, err
 	}
 	defer tx.close()
+
+	// Read and decide.
 	if err := g.read(ctx, tx, s); err != nil {
 		return false, err
 	}
@@ -181,6 +183,8 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if !g.decide() {
 		return false, nil
 	}
+
+	// Write and commit.
 	c := g.change()
 	w.markCommit(c)
 	if allowed := c.timeLimit(s.timeout); allowed > s.timeout {

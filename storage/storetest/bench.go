@@ -73,6 +73,7 @@ func Benchmark(b *testing.B, open func(b *testing.B) storage.Store) {
 			}
 			all.Wait()
 			b.StopTimer()
+
 			every := slices.Concat(latencies...)
 			slices.Sort(every)
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "batches/s")

@@ -19,8 +19,7 @@ const (
 	rounds  = 15
 )
 
-// together runs f in workers goroutines and waits; the first error fails the
-// test.
+// runWorkers calls f concurrently, once for each worker, and waits for all calls. Any error fails the test.
 func (w *world) together(f func(worker int) error) {
 	w.Helper()
 	errs := make([]error, workers)
@@ -145,11 +144,14 @@ func lockedRows(w *world, s storage.State) []storage.RowKey {
 	return all
 }
 
-// live begins a few transactions and applies up to rounds random Batches to them. It returns the states that the store
-// must then have, computed from the acknowledged Batches. A Batch that fails on another transaction's lock is skipped.
+// applyRandomBatches begins a few transactions and applies up to rounds random Batches to them. It returns the states
+// that the store must then have, computed from the acknowledged Batches. A Batch that fails on another transaction's
+// lock is skipped.
 func (w *world) live(ctx context.Context, random *rand.Rand) ([]storage.State, error) {
 	states := make([]storage.State, 0, rounds)
 	for range rounds {
+		// Continue an existing transaction three times out of four. Otherwise s stays empty, and a new transaction
+		// begins.
 		var s storage.State
 		at := len(states)
 		if at > 0 && random.IntN(4) > 0 {
@@ -167,7 +169,7 @@ func (w *world) live(ctx context.Context, random *rand.Rand) ([]storage.State, e
 		err = w.store.Apply(ctx, b)
 		var held *storage.LockHeld
 		switch {
-		case errors.As(err, &held) && held.Holder.XID != b.XID:
+		case errors.As(err, &held) && held.Holder.XID != b.XID: // skip the Batch
 		case err != nil:
 			return nil, fmt.Errorf("%s at revision %d: %w", b.XID, b.Revision, err)
 		case at == len(states):

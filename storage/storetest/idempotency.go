@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// beginWithKey returns a Batch that begins a transaction with an idempotency key. The key expires lasts after at, which
-// is in Unix milliseconds.
+// beginWithKey returns a Batch that begins a transaction with an idempotency key. at is the time of the begin in Unix
+// milliseconds, and the key expires ttl later.
 func (w *world) beginWithKey(key byte, at int64, lasts time.Duration) *storage.Batch {
 	b := w.begun()
 	b.At, b.Global.BeganAt = at, at
@@ -44,10 +44,12 @@ func testIdempotency(w *world) {
 	}
 	w.apply(w.load(first.XID), finishing(protocol.StatusCommitted))
 
+	// A transaction that is imported from another store may have a key that is already taken.
 	copied := w.beginWithKey(1, startMillis, time.Hour)
 	copied.Resume = 3
 	w.apply(storage.State{}, copied)
 
+	// Key 2 expires before the Batch with key 3 is applied, and can then be used again.
 	w.apply(storage.State{}, w.beginWithKey(2, startMillis, time.Millisecond))
 	const later = startMillis + 60_000
 	w.apply(storage.State{}, w.beginWithKey(3, later, time.Hour))
@@ -55,6 +57,7 @@ func testIdempotency(w *world) {
 		return w.store.Apply(w.Context(), w.beginWithKey(2, later, time.Hour)) == nil
 	}, time.Minute, time.Millisecond, "an expired key is free")
 
+	// Key 1 has not expired, so it still names its first transaction.
 	w.twice(func() {
 		taken, ok := errors.AsType[*storage.Claimed](w.store.Apply(w.Context(), w.beginWithKey(1, later, time.Hour)))
 		require.True(w, ok)

@@ -7,6 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// testLockConflict checks that a row which another transaction has locked is refused, and that the error names the
+// holding branch.
 func testLockConflict(w *world) {
 	holder := w.begin("t:1,2", "u:1")
 	other := w.begin()
@@ -42,6 +44,7 @@ func testLockConflictStatus(w *world) {
 	})
 }
 
+// testLockConflictWritesNothing checks that no part of a Batch is written if one of its rows is locked.
 func testLockConflictWritesNothing(w *world) {
 	w.begin("t:1")
 	other := w.begin("u:1")
@@ -91,6 +94,7 @@ func testLocksAreReentrant(w *world) {
 	}
 }
 
+// testLocksAreReleased checks each of the ways in which a Batch can release locks.
 func testLocksAreReleased(w *world) {
 	for name, release := range map[string]func(storage.State) *storage.Batch{
 		"unlock": func(s storage.State) *storage.Batch {
@@ -156,6 +160,8 @@ func testCheckLocks(w *world) {
 	})
 }
 
+// testCheckTables checks that storage.CheckTables finds other transactions' locks on any row of a table. Table names
+// are compared without their case, quotes and schema.
 func testCheckTables(w *world) {
 	s := w.begin("t:1,2;Shop.`Item`:3")
 	other := w.begin("u:1")

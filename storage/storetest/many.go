@@ -40,6 +40,7 @@ func testManyBranches(w *world) {
 		}
 		s = w.apply(s, b)
 		want := make(map[storage.RowKey]storage.Lock)
+		// Go through the branches backwards, so that the first branch that locks a row ends up as its holder.
 		for _, branch := range slices.Backward(s.Branches) {
 			rows, err := storage.RowKeys(branch.ResourceID, branch.LockKey)
 			require.NoError(w, err)
@@ -101,6 +102,7 @@ func (w *world) phaseTwo(status protocol.GlobalStatus, n int, meters Meters) map
 	decided.Status = status
 	s = w.apply(s, &storage.Batch{Global: &decided, UnlockAll: commits})
 	for len(s.Branches) > 1 {
+		// A commit finishes the branches in the order of their registration, and a rollback in reverse order.
 		done := s.Branches[len(s.Branches)-1].ID
 		if commits {
 			done = s.Branches[0].ID

@@ -10,6 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// testDue checks that Due lists transactions in the order of their due times, and follows changes of these times. A
+// transaction whose due time is 0 is never due.
 func testDue(w *world) {
 	at := func(dueAt int64) storage.State {
 		b := w.begun()
@@ -45,6 +47,8 @@ func testDue(w *world) {
 	require.Equal(w, []string{second.XID, first.XID}, due(startMillis+300_000, 10))
 }
 
+// testScan checks that Scan lists the open transactions in the order of their ids, starts after the given id, and stops
+// when the callback returns false.
 func testScan(w *world) {
 	var live []storage.State
 	for i := range 15 {

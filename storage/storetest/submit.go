@@ -15,6 +15,7 @@ func testSubmit(w *world) {
 	s := w.store
 	holder := w.begin("t:1")
 	var batches []*storage.Batch
+	// Submit triples of Batches: a valid begin, a Batch with a lock conflict, and a Batch with a wrong revision.
 	for range 100 {
 		taken := w.begun()
 		taken.Add = []storage.Branch{w.branch("t:1")}

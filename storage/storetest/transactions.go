@@ -29,6 +29,7 @@ func testBeginTwice(w *world) {
 	})
 }
 
+// testRevisions checks that a Batch is refused with ErrMoved unless it names the transaction's current revision.
 func testRevisions(w *world) {
 	s := w.begin()
 	global := s.Global
@@ -44,6 +45,7 @@ func testRevisions(w *world) {
 	require.Empty(w, w.holders())
 }
 
+// testInvalidBatch checks that a Batch which does not fit its transaction is refused, and changes nothing.
 func testInvalidBatch(w *world) {
 	s := w.begin("t:1")
 	twice := w.branch("t:2")
@@ -142,6 +144,7 @@ func testStateIsShared(w *world) {
 	require.Equal(w, copied, loaded)
 }
 
+// testFinish checks that a finished transaction keeps only its outcome, holds no locks, and accepts no further Batch.
 func testFinish(w *world) {
 	for _, outcome := range []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusTimeoutRollbacked} {
 		s := w.begin("t:1", "t:2")

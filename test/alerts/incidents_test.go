@@ -59,7 +59,7 @@ func TestConfirmsHang(t *testing.T) {
 	})
 }
 
-// The healthy replica finishes the work of the other one, so nothing grows old.
+// The healthy replica finishes the failing replica's work, so no transaction gets old enough for an alert.
 func TestFailingReplicaBesideAHealthyOneFiresNothing(t *testing.T) {
 	run(t, func(w *world) {
 		c := w.server.Client("payments")
@@ -101,7 +101,7 @@ func TestRollbackFindsAChangedRow(t *testing.T) {
 	})
 }
 
-// Without the stored age, restarts would keep the alert from ever firing.
+// The age of a failure is stored. Otherwise, restarts of the server would keep the alert from ever firing.
 func TestDatabaseIsDownAndServerRestarts(t *testing.T) {
 	run(t, func(w *world) {
 		p := w.startPayments()
@@ -141,7 +141,7 @@ func TestMessagesAreUnsent(t *testing.T) {
 	})
 }
 
-// The messages that get through must not hide the one that does not.
+// Messages that are delivered must not hide a message whose delivery keeps failing.
 func TestOneKeyFailsAmongGoodMessages(t *testing.T) {
 	run(t, func(w *world) {
 		var partition dependency
@@ -206,7 +206,7 @@ func TestOnlyServerIsNoTargetAnyMore(t *testing.T) {
 	})
 }
 
-// Failures that pass, a restart and delayed messages are everyday life.
+// Transient failures, a restart and delayed messages are normal, and must not fire an alert.
 func TestHealthyLoadFiresNothing(t *testing.T) {
 	run(t, func(w *world) {
 		p := w.startPayments()

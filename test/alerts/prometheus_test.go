@@ -31,7 +31,8 @@ const (
 	scrapeInterval = 30 * time.Second
 )
 
-// TestMain exports the SDK's metrics as docs/monitoring.md says. They are the process's, so no test is parallel.
+// TestMain exports the SDK's metrics as docs/monitoring.md describes. The metrics are global to the process, so no test
+// may run in parallel.
 func TestMain(m *testing.M) {
 	exporter, err := prometheus.New()
 	if err != nil {
@@ -41,16 +42,16 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// recording is what Prometheus would have stored.
+// recording holds the samples that Prometheus would have stored.
 type recording struct {
-	// series have the values by the number of their scrape.
+	// series holds the values of each time series, keyed by the number of the scrape.
 	series  map[string]map[int]string
 	scrapes int
 }
 
 var sampleLine = regexp.MustCompile(`(?m)^(qiao_\w+|up)(?:\{(.*)\})? (\S+)$`)
 
-// add records the page of one target.
+// add records the scraped metrics page of one target.
 func (r *recording) add(job, page string) {
 	for _, m := range sampleLine.FindAllStringSubmatch(page, -1) {
 		name := fmt.Sprintf(`%s{job=%q,instance="%s-1",%s}`, m[1], job, job, m[2])
@@ -80,12 +81,12 @@ func scrapeApplication(t *testing.T) string {
 	return response.Body.String() + "\nup 1"
 }
 
-// now is the time of the last scrape, as promtool counts it.
+// now returns the time of the last scrape, as promtool counts it.
 func (r *recording) now() time.Duration { return time.Duration(r.scrapes-1) * scrapeInterval }
 
 type object = map[string]any
 
-// input returns the series that the rules name, in promtool's notation.
+// input returns the time series that the rules refer to, in promtool's notation.
 func (r *recording) input(rules string) (input []object) {
 	for series, byScrape := range r.series {
 		if name, _, _ := strings.Cut(series, "{"); !strings.Contains(strings.ReplaceAll(rules, "[._]", "_"), name) {
@@ -104,14 +105,14 @@ func (r *recording) input(rules string) (input []object) {
 	return input
 }
 
-// alert is one that has to fire.
+// alert describes an alert that a test expects to fire.
 type alert struct {
 	name, resource string
-	// remedy is a part of its annotation.
+	// remedy is text that the alert's annotation must contain.
 	remedy string
 }
 
-// expectation says that exactly these alerts match a selector at a time.
+// expectation lists exactly the alerts that must match a selector at a given time.
 type expectation struct {
 	selector string
 	at       time.Duration

@@ -15,7 +15,7 @@ var (
 	unowned           = alert{"QiaoSagasUnowned", "shop", "deploy a replica that has their code, or kill a frozen one"}
 	unreported        = alert{"QiaoSagaEndsUnreported", "shop", "start the coordinator"}
 	compensationFails = alert{"QiaoSagaCompensationFails", "shop", "repair its service"}
-	// sagaFails is the resource manager's view of a saga whose commit or rollback fails.
+	// sagaFails is the alert that the resource manager's metrics fire when the commit or rollback of a saga fails.
 	sagaFails = alert{"QiaoBranchesFail", "shop#default_tx_group", "the log of the application has the error"}
 )
 
@@ -41,7 +41,7 @@ func TestStepIsRetriedInVain(t *testing.T) {
 		s.reserve.broken.Store(false)
 		w.pass(time.Minute)
 		w.settle()
-		w.requireStatus(ids, "CommitRetrying") // they wait now
+		w.requireStatus(ids, "CommitRetrying") // the sagas now wait for their signal
 	})
 }
 
@@ -70,8 +70,9 @@ type postgresError struct{ state, text string }
 func (e postgresError) Error() string    { return e.text }
 func (e postgresError) SQLState() string { return e.state }
 
-// A replica that is frozen inside a write neither releases its sagas nor is scraped, and its locks stop their takeover.
-// Package saga tests those locks on real databases; here the statement that would meet them fails.
+// A replica that freezes inside a write does not release its sagas, and cannot be scraped. Its database locks keep
+// other replicas from taking the sagas over. Package saga tests these locks on real databases. Here, the statement that
+// would wait for them is made to fail.
 func TestFrozenReplicaKeepsItsSagas(t *testing.T) {
 	run(t, func(w *world) {
 		s := newShipping()
@@ -130,7 +131,7 @@ func TestCompensationsFailWhileTheCoordinatorIsDown(t *testing.T) {
 	})
 }
 
-// The request to undo is stored, but nobody carries it out.
+// The rollback request is stored, but no replica has the code to carry it out.
 func TestRollbackOfSagasThatNoReplicaRuns(t *testing.T) {
 	run(t, func(w *world) {
 		s := newShipping()
@@ -159,7 +160,7 @@ func TestRollbackThroughAnyReplicaFiresNothing(t *testing.T) {
 	})
 }
 
-// The time-out of these sagas does not fit the 32 bits of Seata's protocol.
+// The timeout of these sagas does not fit into the 32 bits of Seata's protocol.
 func TestLongTimeOutFiresNothing(t *testing.T) {
 	run(t, func(w *world) {
 		s := newShipping()
@@ -186,7 +187,7 @@ func TestRepeatedStartFiresNothing(t *testing.T) {
 	})
 }
 
-// Recovery keeps to a few connections, but other clients of the database may use them all.
+// Recovery uses only a few connections, but other clients of the database may have taken all connections.
 func TestTakeoverFindsNoConnections(t *testing.T) {
 	run(t, func(w *world) {
 		s := newShipping()
@@ -204,7 +205,8 @@ func TestTakeoverFindsNoConnections(t *testing.T) {
 	})
 }
 
-// Some sagas wait at once, others after a retried commit has resumed them. A deploy moves all to another replica.
+// Some sagas reach their wait immediately, and others only after a retried commit has resumed them. A deployment then
+// moves all sagas to another replica.
 func TestWaitingSagasFireNothing(t *testing.T) {
 	run(t, func(w *world) {
 		s := newShipping()

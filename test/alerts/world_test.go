@@ -28,21 +28,23 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// world is a server, an application with its database, and the Prometheus that scrapes both.
+// world is the fixture of a test: a server, an application with its database, and a simulated Prometheus that scrapes
+// both.
 type world struct {
 	*testing.T
 	server *bubble.Server
 	dsn    string
-	// dropped: service discovery does not list the server.
+	// dropped is true while service discovery does not list the server, so that it is not scraped.
 	dropped bool
 
 	recording
 	expectations []expectation
-	// expected are all alerts that may have fired so far.
+	// expected lists all alerts that are allowed to have fired so far.
 	expected []alert
 }
 
-// run plays a story in virtual time. Only the alerts that it expects may ever fire, and none at its end.
+// run runs a scenario in virtual time. Only the alerts that the scenario expects may ever fire, and no alert may still
+// be firing at its end.
 func run(t *testing.T, story func(w *world)) {
 	promtool := findPromtool(t)
 	w := &world{dsn: bubble.NewDatabase(t), recording: recording{series: map[string]map[int]string{}}}
@@ -58,7 +60,7 @@ func run(t *testing.T, story func(w *world)) {
 	w.evaluate(t, promtool, append(w.expectations, expectation{firing, w.now(), nil}, expectation{everFired, w.now(), w.expected}))
 }
 
-// pass lets time pass, with its scrapes.
+// pass advances the virtual time by d, and scrapes the metrics at every scrapeInterval.
 func (w *world) pass(d time.Duration) {
 	for range d / scrapeInterval {
 		next := time.After(scrapeInterval)
@@ -72,7 +74,7 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// expect says that exactly these alerts fire when an incident has lasted for six minutes.
+// expect lets the incident last for six minutes, and expects exactly the given alerts to be firing then.
 func (w *world) expect(alerts ...alert) { w.expectAfter(6*time.Minute, alerts...) }
 
 func (w *world) expectAfter(d time.Duration, alerts ...alert) {
@@ -81,7 +83,7 @@ func (w *world) expectAfter(d time.Duration, alerts ...alert) {
 	w.expected = append(w.expected, alerts...)
 }
 
-// settle gives retries and alerts the time to end.
+// settle advances the time until retries have finished and alerts have cleared.
 func (w *world) settle() { w.pass(4 * time.Minute) }
 
 // dependency is a service that the application calls.
@@ -118,7 +120,8 @@ func (w *world) startPayments() *payments {
 	return p
 }
 
-// order runs a transaction whose end is decided by then, after its try.
+// order runs a global transaction that calls the action's Try, and then calls then. The result of then decides whether
+// the transaction commits.
 func (p *payments) order(c *client.Client, then func() error) error {
 	return c.TM().Run(p.w.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
 		require.NoError(p.w, p.pay.Try(ctx, 1))
@@ -156,7 +159,7 @@ func (w *world) startReplica(node string, flows ...saga.Registrable) *replica {
 	r.stop = sync.OnceFunc(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		_ = errors.Join(r.engine.Close(ctx), store.Close(), c.Close(ctx)) // they fail if the log is down
+		_ = errors.Join(r.engine.Close(ctx), store.Close(), c.Close(ctx)) // these calls fail if the saga log is down
 	})
 	w.Cleanup(r.stop)
 	for _, flow := range flows {
@@ -169,7 +172,8 @@ func (w *world) startReplica(node string, flows ...saga.Registrable) *replica {
 
 const month = 30 * 24 * time.Hour
 
-// shipping is a saga that reserves, and then waits for the signal "paid". It is undone if that is false.
+// shipping is a saga that runs the step "reserve", and then waits for the signal "paid". It is compensated if the
+// signal's value is false.
 type shipping struct {
 	*saga.Flow[int, bool]
 	reserve, release dependency
@@ -194,7 +198,7 @@ func newShipping() *shipping {
 	return s
 }
 
-// startSagas returns the ids of some sagas that have gone as far as they can.
+// startSagas starts three sagas, lets them run as far as they can, and returns their ids.
 func (w *world) startSagas(r *replica, s *shipping) (ids []string) {
 	for i := range 3 {
 		started, err := s.Start(w.Context(), r.engine, i, saga.StartOptions{})
@@ -211,7 +215,7 @@ func (w *world) signal(r *replica, ids []string, paid bool) {
 	}
 }
 
-// rollBack acts as qiao tx rollback does.
+// rollBack requests the rollback of the sagas, as the command "qiao tx rollback" does.
 func (w *world) rollBack(ids []string) {
 	for _, id := range ids {
 		w.act(id, operator.Rollback)
@@ -231,7 +235,7 @@ func (w *world) requireStatus(ids []string, status string) {
 	}
 }
 
-// mailer is an outbox, whose resource is outboxName.
+// mailer is an outbox with its database. Its resource name is outboxName.
 type mailer struct {
 	w    *world
 	pool *bubble.Pool

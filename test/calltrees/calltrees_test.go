@@ -35,11 +35,11 @@ const concurrency = 8
 
 func TestCallTrees(t *testing.T) {
 	testenv.Integration(t)
-	s := startSystem(t, "127.0.0.1", fmt.Sprint("trees.Node", rand.Uint32())) // dubbo-go keeps the interfaces of an earlier run
+	s := startSystem(t, "127.0.0.1", fmt.Sprint("trees.Node", rand.Uint32())) // a new name, because dubbo-go remembers the interfaces of earlier runs
 	testTrees(t, s, startBackend(t), *trees)
 }
 
-// testTrees places count trees with faults, and a third as many without.
+// testTrees runs count trees with faults, and a third as many trees without faults.
 func testTrees(t *testing.T, s *system, b backend, count int) {
 	t.Run("without faults", func(t *testing.T) {
 		app := openApplication(t, s, b)
@@ -48,7 +48,7 @@ func testTrees(t *testing.T, s *system, b backend, count int) {
 			assert.NoError(t, err, "a correct program was refused:\n%s", o.nodes[0])
 			assert.Len(t, o.xids, 1, "a correct program was run again:\n%s", o.nodes[0])
 		})
-		require.NoError(t, app.client.Close(t.Context())) // it delivers the reports
+		require.NoError(t, app.client.Close(t.Context())) // Close sends the pending hazard reports
 		overview, err := (&operator.Client{Server: b.coordinator}).Overview(t.Context())
 		require.NoError(t, err)
 		assert.Empty(t, overview.Hazards)
@@ -79,7 +79,7 @@ func testTrees(t *testing.T, s *system, b backend, count int) {
 	})
 }
 
-// backend is the coordinator and the database of all services.
+// backend holds the addresses of the coordinator and the database, which all services share.
 type backend struct{ coordinator, dsn string }
 
 func startBackend(t *testing.T) backend {
@@ -96,7 +96,7 @@ func startBackend(t *testing.T) backend {
 	return backend{coordinator.Address, dsn}
 }
 
-// application is all Go services of a system. They share a client.
+// application represents all Go services of a system. They share one client.
 type application struct {
 	system  *system
 	client  *client.Client
@@ -119,7 +119,8 @@ func openApplication(t *testing.T, s *system, b backend) *application {
 	return app
 }
 
-// placeAll runs trees with up to maxFaults each, and checks their books. It then calls placed, for one at a time.
+// placeAll runs count trees with up to maxFaults faults each, and checks each result with checkBooks. It then calls
+// placed, for one tree at a time.
 func (app *application) placeAll(t *testing.T, name string, count, maxFaults int, placed func(o *order, outcome, books error)) {
 	var (
 		mu    sync.Mutex
@@ -154,14 +155,16 @@ func (o *order) assertBooks(t *testing.T, outcome, books error) {
 	assert.NoError(t, books, "the initiator got %v after %d attempts at this tree of -seed %d:\n%s", outcome, len(o.xids), *seed, o.nodes[0])
 }
 
-// wrongBooks has the rows whose insertion the application saw succeed, and those in the database.
+// wrongBooks is the error for a mismatch. It lists the rows whose insertion the application saw succeed, and the rows
+// that are in the database.
 type wrongBooks struct{ seen, committed []string }
 
 func (w wrongBooks) Error() string {
 	return fmt.Sprintf("the application saw %v succeed, but %v is committed", w.seen, w.committed)
 }
 
-// checkBooks compares the database with what the application has seen. outcome is the error of the initiator.
+// checkBooks compares the rows in the database with the insertions that the application saw succeed. outcome is the
+// initiator's error.
 func (o *order) checkBooks(ctx context.Context, last *run, outcome error) error {
 	for _, x := range o.xids {
 		if _, err := o.app.client.TM().Wait(ctx, x); err != nil {

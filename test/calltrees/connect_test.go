@@ -20,7 +20,7 @@ func (s *system) addConnect(t *testing.T) {
 		return func(ctx context.Context, request connect.AnyRequest) (response connect.AnyResponse, err error) {
 			header := request.Header().Clone()
 			err = s.deliver(request.Any().(*text).Value, func() (err error) {
-				request.Header()[carry.KeyCall] = header[carry.KeyCall] // the interceptor takes it out
+				request.Header()[carry.KeyCall] = header[carry.KeyCall] // restore the header, because the interceptor removes it
 				response, err = next(ctx, request)
 				return err
 			})

@@ -43,13 +43,13 @@ func (n *Node) Run(ctx context.Context, id string) (string, error) { return n.sy
 // withoutIDL tells dubbo-go that there is no generated code.
 type withoutIDL struct{}
 
-// unreliableFilter is deliver as a provider's filter.
+// unreliableFilter is a provider-side filter that injects network faults with system.deliver.
 type unreliableFilter struct{ system *system }
 
 func (f unreliableFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) (answer result.Result) {
 	attachments := maps.Clone(inv.Attachments())
 	err := f.system.deliver(inv.Arguments()[0].(string), func() error {
-		maps.Copy(inv.Attachments(), attachments) // Qiao's filter takes its own out
+		maps.Copy(inv.Attachments(), attachments) // restore the attachments, because Qiao's filter removes its own
 		answer = next.Invoke(ctx, inv)
 		return answer.Error()
 	})
@@ -65,7 +65,7 @@ func (unreliableFilter) OnResponse(_ context.Context, r result.Result, _ base.In
 
 func (s *system) addDubbo(t *testing.T, host, iface string) {
 	logger.SetLoggerLevel("fatal")
-	log.SetOutput(io.Discard) // net/http complains of each reply of Triple
+	log.SetOutput(io.Discard) // net/http logs a complaint for each Triple reply
 	require.NoError(t, getty.SetLoggerLevel(getty.LoggerLevelFatal))
 	dubbo.Register(dubbo.Config{})
 	extension.SetFilter("unreliable", func() filter.Filter { return unreliableFilter{s} })
@@ -84,7 +84,8 @@ func (s *system) addDubbo(t *testing.T, host, iface string) {
 	s.addDubboEndpoint(t, iface, endpoint{route{name: "tri → dubbo-go"}, "tri://" + overTriple}, client.WithProtocolTriple())
 }
 
-// dubboApplication has a type of metadata that keeps dubbo-go's own service from listening on every interface.
+// dubboApplication returns the configuration of the application. Its metadata type keeps dubbo-go's built-in service
+// from listening on every interface.
 func dubboApplication() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "trees", MetadataType: constant.RemoteMetadataStorageType}
 }
@@ -113,7 +114,7 @@ func (s *system) addDubboEndpoint(t *testing.T, iface string, e endpoint, over c
 	r := e.route
 	r.name = "dubbo-go → " + e.name
 	r.call = func(ctx context.Context, n *node) (string, error) {
-		var reply any // over Triple, dubbo-go panics if a string has to take Java's exception
+		var reply any // not a string: over Triple, dubbo-go panics if it has to decode a Java exception into a string
 		if err := conn.CallUnary(ctx, []any{n.id}, &reply, "run", client.WithCallRequestTimeout(longTimeout)); err != nil {
 			return "", err
 		}

@@ -30,7 +30,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// policy lets calls join behind an nginx with its defaults, which drops TX_XID.
+// policy lets calls join their transaction behind nginx, which drops the header TX_XID by default.
 var policy = carry.Policy{JoinWithoutXID: true}
 
 func join(next http.Handler) http.Handler { return qiaohttp.Middleware(next, policy) }
@@ -62,7 +62,7 @@ func listen(t *testing.T, handler http.Handler) (address string) {
 	return server.Listener.Addr().String()
 }
 
-// runURL names a node in the way of the Java service.
+// runURL returns the URL that runs node n, in the format that the Java service expects.
 func runURL(address string, n *node) string { return address + "/run?plan=" + n.id }
 
 func requested(r *http.Request) (id string) { return r.URL.Query().Get("plan") }
@@ -108,7 +108,8 @@ func readReply(response *http.Response, err error) (string, error) {
 	return reply, err
 }
 
-// routers returns the handler in each router. A name lists the middlewares from the outside in.
+// routers returns the same handler wrapped in each router, by name. A name lists the middlewares from the outermost to
+// the innermost.
 func (s *system) routers() map[string]http.Handler {
 	handler := http.HandlerFunc(s.serveHTTP)
 	chiTimeout := s.timeout(func(next http.Handler, d time.Duration) http.Handler { return middleware.Timeout(d)(next) })
@@ -153,7 +154,7 @@ func (l quietLog) NewLogEntry(*http.Request) middleware.LogEntry { return l }
 func (quietLog) Write(int, int, http.Header, time.Duration, any) {}
 func (quietLog) Panic(any, []byte)                               {}
 
-// timeout returns a time-out middleware that strikes only nodes with that fault.
+// timeout returns a timeout middleware whose limit is short only for nodes with the fault serverTimesOut.
 func (s *system) timeout(wrap func(http.Handler, time.Duration) http.Handler) func(http.Handler) http.Handler {
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -173,7 +174,7 @@ func (s *system) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	err := s.handle(r.Context(), id, func(reply string) error {
 		_, err := fmt.Fprintln(w, reply)
 		if streams {
-			_ = http.NewResponseController(w).Flush() // http.TimeoutHandler cannot
+			_ = http.NewResponseController(w).Flush() // fails behind http.TimeoutHandler, which cannot flush
 		}
 		return err
 	})
@@ -185,7 +186,8 @@ func (s *system) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// unreliable is deliver for HTTP.
+// unreliable is a middleware that injects network faults: it repeats a request, loses a reply, or cuts a reply short.
+// It is the HTTP counterpart of deliver.
 func (s *system) unreliable(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n := s.find(requested(r))
@@ -206,7 +208,8 @@ func (s *system) unreliable(next http.Handler) http.Handler {
 	})
 }
 
-// upstream has max_fails, which keeps one tree's fault from shutting the others out.
+// upstream returns the line of nginx's configuration for one server. max_fails=0 keeps a fault in one tree from making
+// nginx disable the server for the other trees.
 func upstream(address string) string { return "server " + address + " max_fails=0;" }
 
 func advisedNginx(t *testing.T, address string) string {
@@ -226,7 +229,8 @@ func (s *system) startCache(t *testing.T, address string) {
 	s.cached = "http://" + testenv.Nginx(t, cache) + "/job"
 }
 
-// readCached gets a page that a handler has once answered with status 202, in another transaction.
+// readCached fetches a page from nginx's cache. A handler produced that page earlier, with status 202, in another
+// transaction.
 func (s *system) readCached(ctx context.Context) error {
 	_, err := readReply(sendWith(&http.Client{Transport: &qiaohttp.Transport{RequireReceipt: true}})(ctx, http.MethodGet, s.cached, nil))
 	return err

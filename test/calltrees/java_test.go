@@ -29,7 +29,8 @@ const (
 	javaService   = "../../client/dubbo/internal/dubbojava/plans"
 	javaInterface = "qiao.plans.Runner"
 
-	// These hand the Java program and the flags over to the namespace.
+	// These environment variables pass the Java class path and the test's flags to the process in the network
+	// namespace.
 	classpathVariable = "QIAO_TEST_TREES_CLASSPATH"
 	flagsVariable     = "QIAO_TEST_TREES_FLAGS"
 )
@@ -82,7 +83,7 @@ func runsOf(n *node, rows []string) (count int) {
 	return count
 }
 
-// runInNamespace is needed because Dubbo Java listens on all interfaces.
+// runInNamespace runs the test again in a private network namespace, because Dubbo Java listens on all interfaces.
 func runInNamespace(t *testing.T, jars ...string) {
 	classpath, err := javapeer.Compile(javaService, javaService+"/src")
 	require.NoError(t, err)
@@ -91,7 +92,7 @@ func runInNamespace(t *testing.T, jars ...string) {
 
 func startWithJava(t *testing.T) (*system, backend) {
 	require.NoError(t, flag.CommandLine.Parse(strings.Fields(os.Getenv(flagsVariable))))
-	s := startSystem(t, testenv.NamespaceAddress, javaInterface) // Dubbo Java does not call the loopback
+	s := startSystem(t, testenv.NamespaceAddress, javaInterface) // Dubbo Java does not call loopback addresses
 	b := startBackend(t)
 	javapeer.Launch(t, javapeer.Program{Classpath: os.Getenv(classpathVariable), Main: "qiao.plans.Service", Options: []string{
 		"-Dqiao.checked=true", fmt.Sprint("-Dpuppet.port=", s.directPuppets(t)),
@@ -106,7 +107,8 @@ func startWithJava(t *testing.T) (*system, backend) {
 	return s, b
 }
 
-// addJavaServers leaves out the nginx that drops TX_XID, since Java refuses such calls.
+// addJavaServers adds the endpoints that lead to the Java service. It omits the nginx that drops TX_XID, because Java
+// refuses calls without that header.
 func (s *system) addJavaServers(t *testing.T) {
 	relay := listen(t, s.unreliable(s.tomcat(t)))
 	clients := httpClients(t)
@@ -120,7 +122,8 @@ func (s *system) addJavaServers(t *testing.T) {
 	s.addDubboEndpoint(t, javaInterface, provider("tri", 50051), client.WithProtocolTriple())
 }
 
-// tomcat relays requests to Java, so that the faults of the network are those of Go's servers.
+// tomcat returns a proxy that relays requests to Java's Tomcat, so that network faults can be injected in the same way
+// as for the Go servers.
 func (s *system) tomcat(t *testing.T) http.Handler {
 	transport := &http.Transport{MaxIdleConnsPerHost: 64}
 	t.Cleanup(transport.CloseIdleConnections)
@@ -128,11 +131,11 @@ func (s *system) tomcat(t *testing.T) http.Handler {
 		Transport: transport, ErrorLog: log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(&url.URL{Scheme: "http", Host: javaHTTP})
-			r.Out.Body, r.Out.ContentLength = nil, 0 // even an empty one can be sent only once
+			r.Out.Body, r.Out.ContentLength = nil, 0 // even an empty body can be sent only once
 		},
 		ModifyResponse: func(r *http.Response) error {
 			if s.find(requested(r.Request)).fault == cutReply {
-				r.Header.Del("Content-Length") // with it, the reply would be complete before the cut
+				r.Header.Del("Content-Length") // with this header, the reply would be complete before the cut
 			}
 			return nil
 		},

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// shortTimeout is one that a fault outlasts. The oracle holds wherever it strikes.
+	// shortTimeout is the timeout that an injected delay exceeds. The test's check is valid at whichever point the
+	// timeout fires.
 	shortTimeout = 50 * time.Millisecond
 	longTimeout  = 2 * time.Minute
 	// abandonedFor is how long a commit that waits for an abandoned call has to wait.
@@ -28,7 +29,7 @@ var (
 	errGivenUp  = errors.New("the breaker has given up")
 )
 
-// order is the application's side of one tree.
+// order holds the application's state for one tree: its transactions, and the runs of its nodes.
 type order struct {
 	app   *application
 	nodes []*node
@@ -36,9 +37,9 @@ type order struct {
 
 	mu   sync.Mutex
 	runs map[string]*run
-	// stored has the reply of each idempotent node that has given one.
+	// stored holds the reply of each idempotent node that has already replied.
 	stored map[*node]string
-	// attemptOver is closed, by endAttempt, when the abandoned calls of the present attempt may go on.
+	// attemptOver is closed by endAttempt when the abandoned calls of the current attempt may continue.
 	attemptOver <-chan struct{}
 	endAttempt  func()
 }
@@ -48,7 +49,7 @@ type run struct {
 	id        string
 	node      *node
 	completed atomic.Bool
-	// saw has the replies that it has taken for a success. It is guarded by order.mu.
+	// saw holds the replies that this run has treated as successful. It is guarded by order.mu.
 	saw []string
 }
 
@@ -88,7 +89,8 @@ func (o *order) begin(n *node) *run {
 	return r
 }
 
-// handle is the handler of n. A streamed reply is sent before the work, and any other after it.
+// handle is the request handler of node n. A streamed reply is sent before the work, and any other reply after the
+// work.
 func (o *order) handle(ctx context.Context, n *node, reply func(string) error) error {
 	o.mu.Lock()
 	stored := o.stored[n]
@@ -162,7 +164,7 @@ func (o *order) work(ctx context.Context, r *run) error {
 	if n.route.fromJava && (n.fires(callerTimesOut) || n.fires(retried)) {
 		<-n.returned
 	} else if n.fires(callerTimesOut) || n.fires(serverTimesOut) {
-		time.Sleep(2 * shortTimeout) // not every framework tells a handler of its time-out
+		time.Sleep(2 * shortTimeout) // not every framework notifies a handler of its timeout
 	}
 	r.completed.Store(true)
 	return nil
@@ -178,7 +180,7 @@ func (o *order) write(ctx context.Context, r *run) (err error) {
 	return err
 }
 
-// stall keeps a handler waiting beyond the return of its caller.
+// stall blocks a handler until the current attempt is over, which is after its caller has returned.
 func (o *order) stall(n *node) {
 	o.mu.Lock()
 	over := o.attemptOver
@@ -190,7 +192,7 @@ func (o *order) stall(n *node) {
 	<-over
 }
 
-// stalling returns a copy of n for one call, so that no other call can be taken for the one that stalls.
+// stalling returns a copy of n for one call, so that no other call of n can be mistaken for the stalling call.
 func (o *order) stalling(n *node) *node {
 	twin := &node{id: n.id + "-stalled", route: n.route, style: n.style, writes: n.writes, calls: n.calls, stalled: make(chan struct{}, 1)}
 	o.app.system.nodes.Store(twin.id, placed{twin, o})
@@ -211,12 +213,12 @@ func (o *order) callOrFallBack(ctx context.Context, from *run, n *node) error {
 	return nil
 }
 
-// newBreaker returns one that never opens, since all trees share it.
+// newBreaker returns a circuit breaker that never opens, because all trees share it.
 func newBreaker() *gobreaker.CircuitBreaker[string] {
 	return gobreaker.NewCircuitBreaker[string](gobreaker.Settings{ReadyToTrip: func(gobreaker.Counts) bool { return false }})
 }
 
-// call makes the call on a goroutine of its own, as breakers with a time-out do.
+// call calls node n on a separate goroutine, as circuit breakers with a timeout do.
 func (o *order) call(ctx context.Context, n *node) (string, error) {
 	if n.fires(abandoned) {
 		n = o.stalling(n)

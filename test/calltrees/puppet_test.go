@@ -13,23 +13,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// javaHTTP is where the Java service listens, in a network of its own.
+// javaHTTP is the HTTP address of the Java service, inside its private network namespace.
 const javaHTTP = "127.0.0.1:8080"
 
-// puppet is a thread of the Java service that runs a node. It opens a connection of its own, which no filter sees, and names
-// the node. It then carries out commands, and answers each with its outcome, until it is told to return or to throw.
+// puppet controls a thread of the Java service that runs a node. The thread opens a separate connection, which bypasses
+// all filters, and sends the node's id. It then executes commands, and replies to each with its outcome, until a
+// command makes it return or throw.
 type puppet struct {
 	mu       sync.Mutex
 	commands *json.Encoder
 	outcomes *json.Decoder
 }
 
-// command is a step of Puppet.java.
+// command is one instruction for Puppet.java.
 type command struct {
 	Op string `json:"op"`
 	// Text is a statement, the id of the node to call, a reply, or the message of an exception.
 	Text string `json:"text"`
-	// At is the address to call. Impatient means a time-out of one second, and over Dubbo its default retries.
+	// At is the address to call. Impatient selects a timeout of one second and, over Dubbo, Dubbo's default retries.
 	At        string `json:"at"`
 	Impatient bool   `json:"impatient"`
 }
@@ -63,7 +64,7 @@ func (p *puppet) print(line string, flush bool) error {
 	return err
 }
 
-// directPuppets returns the port to which they connect.
+// directPuppets starts the listener that controls the Java threads, and returns its port.
 func (s *system) directPuppets(t *testing.T) (port int) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -97,14 +98,15 @@ func (s *system) direct(conn net.Conn) {
 	if err != nil {
 		last = command{Op: "THROW", Text: err.Error()}
 	}
-	_, _ = p.do(last) // it has no outcome
+	_, _ = p.do(last) // the last command gets no reply
 }
 
-// handle returns what the handler is to return.
+// handle runs the handler of n on the Java thread. It returns the result that the Java method must return, or the error
+// that it must throw.
 func (p *puppet) handle(n placed) (result string, err error) {
 	defer func() {
 		if cause := recover(); cause == errInjected {
-			err = errors.Join(errInjected, p.print(result, false)) // as a servlet that throws after it has written
+			err = errors.Join(errInjected, p.print(result, false)) // like a servlet that throws after it has written its reply
 		} else if cause != nil {
 			panic(cause)
 		}
@@ -120,7 +122,8 @@ func (p *puppet) handle(n placed) (result string, err error) {
 	return result, err
 }
 
-// placeInJava makes one attempt, since @GlobalTransactional has no retries.
+// placeInJava runs a tree whose transaction begins in Java. It makes only one attempt, because @GlobalTransactional
+// does not retry.
 func (o *order) placeInJava(ctx context.Context) (*run, error) {
 	id, err := readReply(sendWith(http.DefaultClient)(ctx, http.MethodPost, runURL("http://"+javaHTTP+"/order", o.nodes[0]), nil))
 	o.mu.Lock()

@@ -10,7 +10,7 @@ import (
 // route is a way to call a handler: a client, perhaps a proxy, and a server.
 type route struct {
 	name string
-	// call returns the handler's reply once all of it has arrived.
+	// call returns the handler's reply once it has arrived completely.
 	call func(ctx context.Context, n *node) (string, error)
 
 	overHTTP bool
@@ -24,11 +24,11 @@ type route struct {
 	reliable bool
 
 	fromJava, toJava bool
-	// async and retries describe a client of Dubbo Java, which retries only the calls that it waits for.
+	// async and retries describe a Dubbo Java client, which retries only synchronous calls.
 	async, retries bool
 }
 
-// The routes of roots, which nobody calls.
+// These are the routes of root nodes, which begin a transaction and have no caller.
 var (
 	beginsInGo   = &route{name: "begins in Go"}
 	beginsInJava = &route{name: "begins in Java", toJava: true}
@@ -60,7 +60,7 @@ func (r *route) canHave(f fault) bool {
 	return true
 }
 
-// system has the servers of all frameworks. Their requests name the node whose handler is to run.
+// system holds the servers of all frameworks. Each request names the node whose handler must run.
 type system struct {
 	routes    []*route
 	endpoints []endpoint
@@ -76,7 +76,8 @@ type placed struct {
 	order *order
 }
 
-// startSystem starts servers that last until the test ends, and those of Dubbo until the process does.
+// startSystem starts all servers. Dubbo's servers run until the process ends, and the other servers until the test
+// ends.
 func startSystem(t *testing.T, dubboHost, dubboInterface string) *system {
 	s := new(system)
 	s.addHTTP(t)
@@ -96,7 +97,7 @@ func (s *system) handle(ctx context.Context, id string, reply func(string) error
 	return p.order.handle(ctx, p.node, reply)
 }
 
-// answer is handle for a unary call.
+// answer calls handle for a unary call, and returns the reply.
 func (s *system) answer(ctx context.Context, id string) (reply string, err error) {
 	err = s.handle(ctx, id, func(text string) error {
 		reply = text
@@ -107,7 +108,8 @@ func (s *system) answer(ctx context.Context, id string) (reply string, err error
 
 var errLost = errors.New("the reply was lost")
 
-// deliver stands for an unreliable network in front of an RPC server's filters.
+// deliver simulates an unreliable network in front of an RPC server's filters. Depending on the node's fault, it
+// repeats the request or loses the reply.
 func (s *system) deliver(id string, serve func() error) error {
 	n := s.find(id)
 	if n.fires(repeated) {

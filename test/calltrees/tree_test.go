@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-// fault is what goes wrong in the first run of a node.
+// fault is the failure that is injected into the first run of a node.
 type fault string
 
 const (
@@ -36,19 +36,20 @@ type style string
 
 const (
 	inline style = ""
-	// inTask uses tm.Go, and inCancelledTask does so after a deferred cancel.
+	// inTask runs the work with tm.Go. inCancelledTask does the same, but with a context that a deferred call cancels.
 	inTask          style = "in tm.Go"
 	inCancelledTask style = "in tm.Go, with a deferred cancel"
-	// idempotent keeps its replies in memory, and repeats them for an idempotency key.
+	// idempotent keeps its replies in memory, and returns the stored reply when an idempotency key is repeated.
 	idempotent style = "with stored replies"
 )
 
-// node is the function of a transaction, or a handler with the way in which it is called.
+// node is a vertex of a call tree: either the transaction's function, or a handler together with the route by which it
+// is called.
 type node struct {
 	id    string
 	route *route
 	style style
-	// writes and reads say whether it inserts a row, and whether it gets a page from nginx's cache.
+	// writes is true if the node inserts a row. reads is true if it fetches a page from nginx's cache.
 	writes, reads bool
 	calls         []*node
 	// fallback is called if the call of this node fails.
@@ -56,21 +57,22 @@ type node struct {
 	fault    fault
 
 	fired atomic.Bool
-	// hurried means that a middleware has set it a short time-out, which on a busy machine strikes before the fault fires.
+	// hurried is true once a middleware has given the node a short timeout. On a busy machine, that timeout may expire
+	// before the fault fires.
 	hurried atomic.Bool
-	// stalled, if not nil, makes the handler wait, and tells its caller when it does.
+	// stalled, if not nil, makes the handler block. The handler first sends on this channel, to notify its caller.
 	stalled chan struct{}
-	// returned is closed when a call of it from Java has returned.
+	// returned is closed when a call from Java to this node has returned.
 	returned     chan struct{}
 	returnedOnce sync.Once
 }
 
 func (n *node) inJava() bool { return n.route.toJava }
 
-// fires reports whether the node has the fault, and this is the first time.
+// fires reports whether the node has fault f, and the fault has not fired yet. It marks the fault as fired.
 func (n *node) fires(f fault) bool { return n.fault == f && !n.fired.Swap(true) }
 
-// expects reports whether the node has the fault still ahead of it.
+// expects is like fires, but does not mark the fault as fired.
 func (n *node) expects(f fault) bool { return n.fault == f && !n.fired.Load() }
 
 // generator makes one tree.
@@ -83,7 +85,8 @@ type generator struct {
 
 const maxDepth = 3
 
-// generate returns the nodes of a tree, the root first. If the system has Java, so has the tree.
+// generate returns the nodes of a random tree, the root first. If the system includes Java, at least one node runs in
+// Java.
 func generate(r *rand.Rand, name string, s *system, faultCount int) []*node {
 	g := &generator{Rand: r, name: name, system: s}
 	for len(g.nodes) == 0 || s.hasJava && !slices.ContainsFunc(g.nodes, (*node).inJava) {
@@ -116,7 +119,8 @@ func (g *generator) node(r *route) *node {
 	return n
 }
 
-// route picks an RPC framework as often as one of the many ways over HTTP.
+// route picks a random route. It first chooses between HTTP and RPC, so that the many HTTP routes do not crowd out the
+// RPC frameworks.
 func (g *generator) route(fromJava bool) *route {
 	overHTTP := g.IntN(3) > 0
 	toJava := g.system.hasJava && g.IntN(2) == 0
@@ -143,7 +147,7 @@ func (g *generator) branch(parent *node, calls, depth int) {
 }
 
 func (g *generator) addFault(n *node) {
-	for _, rare := range []fault{retried, serverTimesOut} { // few routes can have them
+	for _, rare := range []fault{retried, serverTimesOut} { // prefer these faults, because few routes can have them
 		if n.route.fromJava && n.route.canHave(rare) && g.IntN(2) == 0 {
 			n.fault = rare
 		}

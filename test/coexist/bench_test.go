@@ -14,7 +14,7 @@ import (
 // giveUpAfter bounds each wait of a neighbour in the benchmark.
 const giveUpAfter = 10 * time.Second
 
-// BenchmarkNeighbours prints the table of docs/benchmarks.md.
+// BenchmarkNeighbours prints the table for docs/benchmarks.md.
 func BenchmarkNeighbours(b *testing.B) {
 	rows := []string{
 		"| Database | Load | Mode | Backup | `--single-transaction` | Migration | With `NOWAIT` | Connections in use |",
@@ -49,7 +49,7 @@ func (s *shop) measure() []string {
 	const attempts = 100
 	refused := 0
 	for range attempts {
-		time.Sleep(37 * time.Millisecond) // a moment that does not depend on the orders
+		time.Sleep(37 * time.Millisecond) // so that the attempt is not synchronized with the orders
 		if s.migrateWithoutWaiting(s.Context()) != nil {
 			refused++
 		}
@@ -57,7 +57,7 @@ func (s *shop) measure() []string {
 	return []string{backup, snapshot, s.medianWait(s.migrate), fmt.Sprintf("%d %% fail", 100*refused/attempts), sessions}
 }
 
-// medianWait runs a neighbour five times.
+// medianWait runs a neighbour five times, and returns its median duration, formatted for the table.
 func (s *shop) medianWait(neighbour func(context.Context) error) string {
 	waits := make([]time.Duration, 5)
 	for i := range waits {

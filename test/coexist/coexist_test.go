@@ -36,7 +36,7 @@ func testNeighbours(t *testing.T, server server, mode mode, load load) {
 	if s.driver == "mysql" {
 		try("backup from a snapshot", func(ctx context.Context) error { return s.dump(ctx, "--single-transaction") })
 	}
-	for range 5 { // no lock may outlast the order that has taken it
+	for range 5 { // no lock may outlast the order that took it
 		try("migration with NOWAIT", func(ctx context.Context) (err error) {
 			s.betweenOrders(func() { err = s.migrateWithoutWaiting(ctx) })
 			return err

@@ -41,7 +41,7 @@ func (s *shop) dump(ctx context.Context, options ...string) error {
 
 var migrations atomic.Int64
 
-// migrate adds a column to the stock and drops it again. It waits for the table's lock.
+// migrate adds a column to the table stock, and drops it again. It waits for the table's lock.
 func (s *shop) migrate(ctx context.Context) error {
 	column := fmt.Sprint("extra", migrations.Add(1))
 	if _, err := s.admin.ExecContext(ctx, "ALTER TABLE stock ADD "+column+" INT"); err != nil {
@@ -51,8 +51,8 @@ func (s *shop) migrate(ctx context.Context) error {
 	return err
 }
 
-// migrateWithoutWaiting changes a default, or fails if somebody holds the table. MySQL has no NOWAIT for this, and its
-// shortest wait is one second.
+// migrateWithoutWaiting changes a column's default, or fails if another session holds a lock on the table. MySQL has no
+// NOWAIT for this statement, so it waits for the minimum of one second.
 func (s *shop) migrateWithoutWaiting(ctx context.Context) error {
 	change := fmt.Sprintf("ALTER buyer SET DEFAULT '%d'", migrations.Add(1))
 	statement := map[string]string{
@@ -68,8 +68,8 @@ func (s *shop) migrateWithoutWaiting(ctx context.Context) error {
 	return err
 }
 
-// takeMost opens 70 % of the server's connections. On MySQL and MariaDB, these also prepare 95 % of the statements that the
-// server allows. It calls meanwhile, and then gives everything back.
+// takeMost opens 70 % of the connections that the server allows. On MySQL and MariaDB, these connections also prepare
+// 95 % of the allowed statements. It calls meanwhile, and then releases everything.
 func (s *shop) takeMost(ctx context.Context, meanwhile func()) error {
 	connections := s.maxConnections * 70 / 100
 	dsn, script := s.dsn, "SELECT 1"

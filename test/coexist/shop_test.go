@@ -72,7 +72,8 @@ var (
 	highRate = load{"full load", 4, 0}
 )
 
-// errDeadlock can hit an order in any mode, because mysqldump locks the two tables in the opposite order.
+// errDeadlock is MySQL's error number for a deadlock. An order can get it in any mode, because mysqldump locks the two
+// tables in the opposite order.
 const errDeadlock = 1213
 
 var errDeclined = errors.New("the payment is declined")
@@ -89,7 +90,7 @@ type shop struct {
 	committed atomic.Int64
 }
 
-// openShop creates the tables. When the test ends, it checks that they show exactly the committed orders.
+// openShop creates the tables. When the test ends, it checks that they contain exactly the committed orders.
 func openShop(t testing.TB, server server) *shop {
 	s := &shop{TB: t, server: server, dsn: server.newDatabase(t)}
 	s.admin = s.openPlain()
@@ -139,7 +140,7 @@ func (s *shop) run(mode mode, load load) {
 	for i := range replicas * load.callers {
 		callers.Go(func() {
 			for s.Context().Err() == nil {
-				// The jitter keeps the replicas from ordering in step.
+				// The jitter keeps the replicas from placing their orders at the same moments.
 				next := time.After(load.interval/2 + rand.N(load.interval+1))
 				s.ordering.RLock()
 				err := orders[i%replicas]()

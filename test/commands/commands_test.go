@@ -28,7 +28,7 @@ var (
 	verbose   = flag.Bool("transcript", false, "log the output of every command")
 )
 
-// notCompared are the commands with --json that the scenario does not run.
+// notCompared lists the commands that have --json, but that the scenario does not run.
 var notCompared = []string{
 	"bench", "bench app", // they print measurements
 	"cluster add", "cluster remove", "cluster replace", "cluster transfer", // they need a cluster
@@ -66,7 +66,7 @@ func TestCommands(t *testing.T) {
 	c := newComparison(was)
 	for i := range was {
 		t.Run(was[i].stage+"/"+was[i].line, func(t *testing.T) {
-			// Each is an assertion of its own, so that a listed correction hides no other difference.
+			// Each difference is a separate assertion, so that an intended correction cannot hide another difference.
 			for _, difference := range c.differences(was[i], now[i]) {
 				assert.Fail(t, difference)
 			}
@@ -74,7 +74,8 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// flagsOfRelease returns the flags of each command. Without a release, they are those of all.
+// flagsOfRelease returns the flags that each command has in the release. If no release is given, it combines the flags
+// of all releases.
 func flagsOfRelease(t *testing.T) map[string][]string {
 	files, err := filepath.Glob(filepath.Join(root, supported.ReleasesDir, cmp.Or(*release, "*"), "offers.txt"))
 	require.NoError(t, err)
@@ -99,7 +100,8 @@ func flagsOfRelease(t *testing.T) map[string][]string {
 	return flags
 }
 
-// buildProgram returns the qiao of a commit or, without one, of the working tree.
+// buildProgram returns the path of a qiao binary that is built from commit, or from the working tree if commit is
+// empty.
 func buildProgram(t *testing.T, commit string) string {
 	if commit == "" {
 		return testenv.QiaoProgram(t)

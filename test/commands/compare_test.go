@@ -19,18 +19,20 @@ import (
 type result struct {
 	stage, line string
 	exitCode    int
-	// output has the JSON values that were printed.
+	// output holds the JSON values that the command printed.
 	output []any
 }
 
-// unstableMembers hold measurements, opaque codes, or the timeline of an open transaction, which trails it by up to
-// a second. Only their presence is compared.
+// unstableMembers lists the JSON members whose values differ between runs. They hold measurements, opaque codes, or the
+// timeline of an open transaction, which lags by up to a second. Only their presence is compared.
 var unstableMembers = []string{"beginTimes", "bytes", "confirm", "millis", "next", "progress", "revision", "seconds"}
 
-// buildMembers describe a build, and depend on whether it was made in a clone.
+// buildMembers lists the JSON members that describe a build. They depend on whether the binary was built in a git
+// clone.
 var buildMembers = []string{"commit", "modified", "version"}
 
-// unstableTexts differ between two runs of one program. They are replaced in this order.
+// unstableTexts matches the text that differs between two runs of the same program. The patterns are replaced in this
+// order.
 var unstableTexts = []struct {
 	pattern     *regexp.Regexp
 	placeholder string
@@ -42,7 +44,8 @@ var unstableTexts = []struct {
 	{regexp.MustCompile(`\b[0-9a-f]{12,}\b|[A-Z2-7]{26,}`), "<id>"},
 }
 
-// parseOutput decodes a sequence of JSON values, and replaces what is unstable in them. labels names the known ids.
+// parseOutput decodes a sequence of JSON values, and replaces their unstable parts with placeholders. labels replaces
+// the known ids with their labels.
 func parseOutput(text string, labels *strings.Replacer) ([]any, error) {
 	values := []any{}
 	decoder := json.NewDecoder(strings.NewReader(text))
@@ -81,7 +84,7 @@ func normalize(value any, labels *strings.Replacer) any {
 	return value
 }
 
-// number is the text of a JSON number, which differs from a string with the same text.
+// number is the text of a JSON number. It is a separate type, so that the number 1 differs from the string "1".
 type number string
 
 func normalizeText(text string, labels *strings.Replacer) string {
@@ -92,10 +95,11 @@ func normalizeText(text string, labels *strings.Replacer) string {
 	return text
 }
 
-// comparison finds the differences that a script of the release would notice.
+// comparison finds the differences that would affect a script written for the release.
 type comparison struct {
-	// printed has the path, without indexes, of each member that the release has printed anywhere. Any other member is
-	// new. One of these that appears in another place has changed from its omitted zero value.
+	// printed holds the path, without array indexes, of each member that the release has printed anywhere. A member
+	// that is not in this set is new. If a member of this set appears where the release omitted it, its value has
+	// changed from zero.
 	printed map[string]bool
 }
 

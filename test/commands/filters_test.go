@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// filtered are the commands that have filters, with the arguments that they need besides.
+// filtered lists the commands that have filter flags, with the other arguments that they require.
 var filtered = []struct{ command, arguments string }{
 	{"lock list", ""},
 	{"tx export", ""},
@@ -47,7 +47,7 @@ var filterValues = map[string][]string{
 	"--xid":          {"<committed>", "<changed>"},
 }
 
-// otherFlags are the flags of those commands that filterValues need not have.
+// otherFlags lists the flags of the filtered commands that need no entry in filterValues.
 var otherFlags = []string{
 	"--config", "--help", "--json", "--server", "--tls-ca-file", "--tls-cert-file", "--tls-key-file", "--token-file",
 	"--amount", "--audit", "--confirm", "--cursor", "--dry-run", "--limit", "--reason", "--result", "--value", "--wait", "--yes",

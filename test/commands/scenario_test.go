@@ -30,16 +30,17 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// never is a time that no run reaches.
+// never is a duration that is longer than any test run.
 const never = 10 * time.Hour
 
-// scenario has a server of one version, and the services that use it. These have the present SDK.
+// scenario holds a server of the version under test, and the services that use it. The services always use the current
+// SDK.
 type scenario struct {
 	terminal
-	participant string // its URL
+	participant string // URL of the HTTP participant
 	api         *operator.Client
 	shop, stock *client.Client
-	db          *sql.DB // of stock
+	db          *sql.DB // the stock service's database
 }
 
 func newScenario(t *testing.T, program, participant string) *scenario {
@@ -48,7 +49,7 @@ func newScenario(t *testing.T, program, participant string) *scenario {
 	secret := filepath.Join(dir, "secret")
 	require.NoError(t, os.WriteFile(secret, []byte(strings.Repeat("s", 64)), 0o600))
 	t.Setenv(testenv.QiaoVariable, program)
-	// Without automatic retries, a stuck transaction stays as it is while the commands look at it.
+	// Turn off automatic retries, so that a stuck transaction does not change while the commands inspect it.
 	server := testenv.Qiao(t, "--retry-after", never.String(), "--retry-max", never.String(),
 		"--http-allow", participant, "--http-secret-file", secret, "--data", filepath.Join(dir, "data")).Address()
 	s := &scenario{
@@ -71,7 +72,7 @@ func (s *scenario) play(flags map[string][]string) {
 	s.accounts()
 }
 
-// offline runs the commands that need no server, and leaves the database of stock.
+// offline runs the commands that need no server. It also creates the stock service's database, for the later stages.
 func (s *scenario) offline() {
 	s.stage = "offline"
 	const database = "--driver sqlite --dsn stock.db"
@@ -135,18 +136,20 @@ func (s *scenario) finished() {
 		doctor`)
 }
 
-// hazards begins with the harmless kinds, because the doctor's exit code depends on all that it has seen.
+// hazards reports each kind of hazard, and runs the doctor after each. The harmless kinds come first, because the
+// doctor's exit code depends on all hazards so far.
 func (s *scenario) hazards() {
 	for _, kind := range []ext.HazardKind{ext.HazardEarlyReply, ext.HazardRefused, ext.HazardOrphan, ext.HazardFailover, ext.HazardLateWrite} {
 		s.stage = string(kind)
 		reporter := s.connect("shop")
 		hazard.Report(s.t.Context(), ext.Hazard{Kind: kind, XID: s.ids["<committed>"], Cause: "something was seen"})
-		require.NoError(s.t, reporter.Close(s.t.Context())) // it delivers the report first
+		require.NoError(s.t, reporter.Close(s.t.Context())) // Close sends the report before it returns
 		s.run("doctor")
 	}
 }
 
-// stuck leaves a transaction with each kind of problem. Their decisions return errors, which the problems stand for.
+// stuck creates a stuck transaction for each kind of problem. It ignores the errors of their commits and rollbacks,
+// because these errors are the intended problems.
 func (s *scenario) stuck() {
 	s.stage = "stuck"
 	s.startServices()
@@ -257,7 +260,8 @@ func (s *scenario) accounts() {
 		logout`)
 }
 
-// keepBlocking has a request meet the lock of <blocking>. The server forgets that after a minute.
+// keepBlocking makes a request conflict with the lock of the transaction <blocking>. It must be repeated, because the
+// server forgets the conflict after a minute.
 func (s *scenario) keepBlocking() {
 	err := s.stock.RM().CheckLocks(s.t.Context(), s.ids["<waiting>"], protocol.TypeAT, "stock-db", "stock:1")
 	require.ErrorIs(s.t, err, rm.ErrLockConflict)

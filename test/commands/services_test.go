@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Phase two of a branch ends as its argument, or its URL, says.
+// These are the results that a branch can have in phase two. The branch's argument, or its URL, selects the result.
 const (
 	succeeds = "succeeds"
 	fails    = "fails"   // and is retried
@@ -37,7 +37,7 @@ func participantHandler() http.Handler {
 	})
 }
 
-// action is a TCC resource with that ID.
+// action is a TCC resource. The string is its ID.
 type action string
 
 func (a action) ID() string                    { return string(a) }
@@ -77,7 +77,8 @@ func (s *scenario) stopServices() {
 func (s *scenario) connect(application string) *client.Client {
 	c, err := client.Open(s.t.Context(), client.Config{
 		Addresses: []string{s.server}, ApplicationID: application, Logger: slog.New(slog.DiscardHandler),
-		// This behaves like no preset, but qiao doctor adds no note, so its findings can be compared with a release's.
+		// This behaves as if there were no preset, but qiao doctor adds no note about it. The doctor's findings can
+		// therefore be compared with a release's.
 		Preset: 1, Without: ^client.Safeguard(0),
 	})
 	require.NoError(s.t, err)
@@ -89,7 +90,7 @@ func (s *scenario) connect(application string) *client.Client {
 func closeNow(c *client.Client) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = c.Close(ended) // it reports the context's error
+	_ = c.Close(ended) // Close returns the context's error
 }
 
 // begin begins a transaction of the shop. Its XID gets the label <name>.
@@ -112,7 +113,8 @@ func (s *scenario) try(x string, service *client.Client, a action, outcome strin
 	require.NoError(s.t, err)
 }
 
-// overHTTP has the shop begin a transaction, an application enlist a branch, and the shop send a decision.
+// overHTTP runs a transaction through the HTTP API. The shop begins it, the given application enlists a branch, and the
+// shop sends the decision.
 func (s *scenario) overHTTP(name, application, outcome, decision string) {
 	post := func(application, path string, body map[string]any) (x string) {
 		text, err := json.Marshal(body)

@@ -26,8 +26,8 @@ type terminal struct {
 	results              []result
 }
 
-// run records a command line, and returns the members of its first JSON object. Arguments that have spaces, or that
-// differ between runs and have no label, go in more.
+// run runs a command line, records its result, and returns the members of the first JSON object in its output. Pass an
+// argument in more if it contains spaces, or if it differs between runs and has no label.
 func (term *terminal) run(line string, more ...string) map[string]any {
 	term.t.Helper()
 	var toIDs, toLabels []string
@@ -58,7 +58,7 @@ func (term *terminal) run(line string, more ...string) map[string]any {
 	return members
 }
 
-// runAll records each line of a script.
+// runAll calls run for each line of a script.
 func (term *terminal) runAll(script string) {
 	term.t.Helper()
 	for line := range strings.Lines(strings.TrimSpace(script)) {

@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The defaults are the short form: the oldest client and the newest, whose
-// transactions differ most, on our coordinator.
+// The defaults select the short form of the test. It runs the oldest and the newest client, whose transactions differ
+// most, on Qiao's coordinator.
 var (
 	clientsFlag      = flag.String("clients", "1.4.2,2.6.0", "the versions of clients to run, separated by commas, or all")
 	coordinatorsFlag = flag.String("coordinators", kindQiao, "the coordinators to run them on: qiao, java, or qiao,java")
@@ -28,9 +28,9 @@ var (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// TestClients runs the scenario. What the clients see must be what was kept,
-// from which test/compat/README.md is printed. Any change of an answer, a code,
-// a status, the order of calls or the choice of a process turns it red.
+// TestClients runs the scenario, and compares the clients' observations with the stored observations from which
+// test/compat/README.md is generated. It fails if a reply, an error code, a status, the order of calls, or the process
+// that gets a phase-two request has changed.
 func TestClients(t *testing.T) {
 	testenv.NeedJava(t)
 	chosen := strings.Split(*clientsFlag, ",")
@@ -62,7 +62,7 @@ func (r *run) compare(kind string) {
 		require.NoError(r.t, err)
 	}
 	whole := r.steps
-	if some { // the others are as they were
+	if some { // the steps that did not run keep their stored observations
 		whole = slices.Clone(kept)
 		for _, s := range r.steps {
 			i := slices.IndexFunc(kept, func(k observed) bool { return k.step == s.step })

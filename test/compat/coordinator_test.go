@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// coordinator is what the clients work on.
+// coordinator is the server under test, either Qiao's or Java's.
 type coordinator interface {
 	// Address stays the same after Restart.
 	Address() string
@@ -16,14 +16,14 @@ type coordinator interface {
 	Restart()
 }
 
-// Kinds of coordinator, as the table and the files of testdata name them.
+// These are the kinds of coordinator, as they are named in the README's table and in the file names under testdata.
 const (
 	kindQiao = "qiao"
 	kindJava = "java"
 )
 
-// start starts a coordinator of a kind; batch has it answer merged requests
-// with a BatchResult where the client knows that.
+// start starts a coordinator of the given kind. If batch is true, the coordinator replies to merged requests with a
+// BatchResult, provided that the client supports it.
 func start(t *testing.T, kind string, batch bool) coordinator {
 	if kind == kindJava {
 		options := testenv.JavaTCOptions{}

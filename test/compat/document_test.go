@@ -18,8 +18,8 @@ import (
 
 const documentPath = "./README.md"
 
-// The document that people read is what the clients saw, every difference has
-// an explanation, and every explanation a difference.
+// README.md must match the stored observations. Every difference must have an explanation, and every explanation must
+// cover a difference.
 func TestDocumentIsWhatTheClientsSaw(t *testing.T) {
 	text, err := document()
 	require.NoError(t, err)
@@ -31,8 +31,8 @@ func TestDocumentIsWhatTheClientsSaw(t *testing.T) {
 	require.Equal(t, text, string(written), "test/compat/README.md is stale: run make compat")
 }
 
-// pair is what one version saw on both coordinators; java is nil where the
-// version was not run on Java's.
+// pair holds the observations of one client version on both coordinators. java is nil if the version was not run on
+// Java's coordinator.
 type pair struct {
 	version    string
 	ours, java []observed
@@ -145,7 +145,7 @@ func writeTable(b *strings.Builder, pairs []pair) error {
 	return nil
 }
 
-// writeStep writes a step once for all versions that saw the same in it.
+// writeStep writes step i of the document. Versions with the same observations share one entry.
 func writeStep(b *strings.Builder, pairs []pair, i int) {
 	fmt.Fprintf(b, "\n### %s\n", pairs[0].ours[i].step)
 	var seen []string // in the order of versions

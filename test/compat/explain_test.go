@@ -8,23 +8,22 @@ import (
 	"strings"
 )
 
-// difference is a line that a client saw otherwise on our coordinator than on
-// Java's.
+// difference is a line of a client's observations that differs between Qiao's coordinator and Java's.
 type difference struct {
 	version, step, label string
 	ours, java           string
 }
 
-// explanation says why a difference is there. The first that covers it counts.
+// explanation gives the reason for some differences. If several explanations cover a difference, the first applies.
 type explanation struct {
 	text   string
 	covers func(difference) bool
 }
 
-// oneOf makes a condition on one side of a difference.
+// oneOf reports whether one side of a difference has one of the given values.
 func oneOf(side string, values ...string) bool { return slices.Contains(values, side) }
 
-// explanations are numbered as they stand here.
+// explanations lists the known reasons for differences. The README numbers them in this order.
 var explanations = []explanation{
 	{
 		text: "Qiao answers requests for a finished transaction with its outcome for a while (invariant I10). Java forgets it at once, " +
@@ -84,7 +83,7 @@ var explanations = []explanation{
 	},
 }
 
-// explained is the number of the explanation of a difference, from 1.
+// explained returns the number of the difference's explanation, counting from 1.
 func (d difference) explained() (int, error) {
 	for i, e := range explanations {
 		if e.covers(d) {
@@ -94,8 +93,8 @@ func (d difference) explained() (int, error) {
 	return 0, fmt.Errorf("nothing explains why client %s, in step %q, saw %q: ours %q, Java's %q", d.version, d.step, d.label, d.ours, d.java)
 }
 
-// split takes a line apart into its label and what was seen. Of how a message
-// travelled the label is all but the last part.
+// split splits a line into its label and the observed value. The label ends at the first colon. In an indented line,
+// which describes how a message was framed, it ends at the last colon.
 func split(line string) (label, value string) {
 	i := strings.Index(line, ": ")
 	if strings.HasPrefix(line, " ") {
@@ -104,7 +103,7 @@ func split(line string) (label, value string) {
 	return line[:i], line[i+2:]
 }
 
-// differences compares what one version saw in one step on both coordinators.
+// differences compares the observations of one client version in one step on both coordinators.
 func differences(version string, ours, java observed) (all []difference, err error) {
 	if ours.step != java.step || len(ours.lines) != len(java.lines) {
 		return nil, fmt.Errorf("version %s: step %q and step %q are not of one scenario: run make compat", version, ours.step, java.step)

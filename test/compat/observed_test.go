@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// What every client saw is kept in one file for each version and coordinator:
-// a line "# step", then what was seen in it, a line each.
+// The observations are stored in one file for each client version and coordinator. Each step starts with a line "#
+// step", which is followed by one line for each observation.
 
 func observedFile(version, kind string) string {
 	return filepath.Join("testdata", "observed", version+"-"+kind+".txt")

@@ -19,32 +19,32 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// run is the scenario of one client version on one coordinator.
+// run holds the state of the scenario for one client version on one coordinator.
 type run struct {
 	t       *testing.T
 	version string
 	tc      coordinator
 	db      *sql.DB
-	// url is the database's in Java's form with credentials, resource without.
+	// url is the database's JDBC URL with credentials. resource is the same URL without them.
 	url, resource string
-	// app is the first application. Each version has its own: what the one before
-	// left unfinished is for its own processes.
+	// app is the name of the first application. Each version uses a different name, so that it does not get the
+	// phase-two requests that the previous version left unfinished.
 	app string
-	// orders and stock are processes of two applications; second and distant
-	// are of the first application too: on the same host, and on another.
+	// orders and stock are processes of two different applications. second and distant belong to the same application
+	// as orders. second runs on the same host, and distant on another host.
 	orders, second, distant, stock *client
 
 	steps []observed
 	ids   map[string]string // of the current step
 }
 
-// observed is what a client saw in one step.
+// observed holds a client's observations in one step.
 type observed struct {
 	step  string
 	lines []string
 }
 
-// client is one process, with the tap it speaks through.
+// client is one Java process, with the tap that records its messages.
 type client struct {
 	*javapeer.Peer
 	name string
@@ -59,7 +59,7 @@ const (
 	xaDB   = "xa"
 )
 
-// merging are the settings that make a client merge everything, or nothing.
+// merging returns the JVM options that make a client merge all of its requests, or none.
 func merging(on bool) []string {
 	var options []string
 	for _, key := range []string{"enableClientBatchSendRequest", "enableTmClientBatchSendRequest", "enableRmClientBatchSendRequest"} {
@@ -86,14 +86,14 @@ INSERT INTO account (id, owner, money) VALUES (1, 'ann', 100), (2, 'bob', 100);`
 	return r
 }
 
-// launch starts a client of the run's version behind a tap that speaks from an address.
+// launch starts a client of the run's version. Its tap connects to the coordinator from the IP address from.
 func (r *run) launch(name, app, from string, options ...string) *client {
 	r.t.Helper()
 	path, err := classpath(r.version)
 	require.NoError(r.t, err)
 	c := &client{name: name, tap: newTap(r.t, from)}
 	c.tap.LeadTo(r.tc.Address())
-	// Old versions look into the JDK's classes.
+	// Old versions access the JDK's internal classes by reflection.
 	for _, opened := range []string{"java.lang", "java.util", "java.math", "java.sql/java.sql"} {
 		module, name, found := strings.Cut(opened, "/")
 		if !found {
@@ -112,7 +112,7 @@ func (r *run) launch(name, app, from string, options ...string) *client {
 
 func wanted(step string) bool { return strings.Contains(step, *onlyFlag) }
 
-// step carries out a step and keeps what was seen in it.
+// step runs one step of the scenario, and records its observations.
 func (r *run) step(name string, do func()) {
 	r.t.Helper()
 	if !wanted(name) {
@@ -128,7 +128,7 @@ func (r *run) step(name string, do func()) {
 
 var longNumber = regexp.MustCompile(`\b\d{10,}\b`)
 
-// see notes a line; branch ids become B1, B2, … in the order in which they appear.
+// observe records one line of observation. Branch ids are replaced with B1, B2, … in the order in which they appear.
 func (r *run) see(format string, args ...any) {
 	line := longNumber.ReplaceAllStringFunc(fmt.Sprintf(format, args...), func(id string) string {
 		if r.ids[id] == "" {
@@ -140,7 +140,7 @@ func (r *run) see(format string, args ...any) {
 	last.lines = append(last.lines, line)
 }
 
-// tell gives a client a command and notes what it is told.
+// tell sends a command to a client, and records the client's result.
 func (r *run) tell(label string, c *client, cmd command) javapeer.Answer {
 	a := c.Do(cmd)
 	r.see("%s: %s", label, told(a))
@@ -164,7 +164,7 @@ func (r *run) beginNamed(c *client, name string, timeoutMillis int) string {
 	return c.Must(command{"op": "begin", "name": name, "timeout": timeoutMillis}).XID
 }
 
-// transient are the statuses that a transaction leaves by itself.
+// transient holds the statuses that a transaction leaves without an operator's help.
 var transient = map[string]bool{
 	"Begin": true, "Committing": true, "CommitRetrying": true, "AsyncCommitting": true, "Rollbacking": true,
 	"RollbackRetrying": true, "TimeoutRollbacking": true, "TimeoutRollbackRetrying": true,
@@ -172,7 +172,7 @@ var transient = map[string]bool{
 
 const settling = 3 * time.Minute
 
-// ends notes the status in which a transaction stays.
+// ends waits until transaction x has settled, and records its final status.
 func (r *run) ends(c *client, x string) { r.endsWithin(settling, c, x) }
 
 func (r *run) endsWithin(patience time.Duration, c *client, x string) {
@@ -185,7 +185,7 @@ func (r *run) endsWithin(patience time.Duration, c *client, x string) {
 	}
 }
 
-// await returns whether a condition came true.
+// await polls a condition until it holds or the timeout passes, and reports whether it held.
 func await(patience time.Duration, holds func() bool) bool {
 	for deadline := time.Now().Add(patience); !holds(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -205,7 +205,7 @@ func (r *run) exec(statement string, args ...any) {
 	require.NoError(r.t, err)
 }
 
-// money is what the accounts hold.
+// money returns the owners and balances of all accounts, as text.
 func (r *run) money() string {
 	rows, err := r.db.QueryContext(r.t.Context(), "SELECT owner, money FROM account ORDER BY id")
 	require.NoError(r.t, err)
@@ -221,20 +221,19 @@ func (r *run) money() string {
 	return strings.Join(all, ", ")
 }
 
-// refill gives the accounts what they had.
+// refill restores the initial accounts and balances.
 func (r *run) refill() {
 	r.exec("UPDATE account SET money = 100")
 	r.exec("DELETE FROM account WHERE id > 2")
 }
 
-// undoRows counts the undo records, without the marks of rollbacks that found none.
+// undoRows counts the undo records. It omits the markers that a rollback inserts when it finds no undo record.
 func (r *run) undoRows() (n int) {
 	require.NoError(r.t, r.db.QueryRowContext(r.t.Context(), "SELECT COUNT(*) FROM undo_log WHERE log_status = 0").Scan(&n))
 	return n
 }
 
-// holdUndo locks the undo record of a transaction, so that nobody can roll it
-// back before release.
+// holdUndo locks the undo record of a transaction, so that its rollback blocks until release is called.
 func (r *run) holdUndo(x string) (release func()) {
 	tx, err := r.db.BeginTx(context.Background(), nil)
 	require.NoError(r.t, err)
@@ -248,7 +247,7 @@ func sqlOn(source, x string, statements ...string) command {
 	return command{"op": "sql", "source": source, "xid": x, "statements": statements}
 }
 
-// register is a registration as it goes over the wire.
+// register returns the command that makes a client send a raw branch registration.
 func (r *run) register(x, data string) command {
 	return command{"op": "register", "xid": x, "type": "AT", "resource": r.resource, "lock": "account:1", "data": data}
 }
@@ -257,8 +256,8 @@ func (r *run) lockQuery(x string) command {
 	return command{"op": "lock", "xid": x, "type": "AT", "resource": r.resource, "lock": "account:1"}
 }
 
-// orderedTo is the first of the clients that got an order of phase two of a
-// transaction, within a while.
+// orderedTo waits until one of the clients has received a phase-two request for transaction x, and returns that
+// client's name. It returns "nobody" if the timeout passes first.
 func orderedTo(x string, patience time.Duration, clients ...*client) string {
 	name := "nobody"
 	await(patience, func() bool {
@@ -275,7 +274,7 @@ func orderedTo(x string, patience time.Duration, clients ...*client) string {
 	return name
 }
 
-// orderOf is the XID of an order of phase two.
+// orderOf returns the XID of a phase-two request, or "" for any other message.
 func orderOf(m protocol.Message) string {
 	switch order := m.(type) {
 	case *protocol.BranchCommit:

@@ -16,15 +16,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Steps that other places know by name.
+// These are the names of the steps that other code refers to.
 const (
 	stepFailFast = "fail-fast"
 	stepMerged   = "merged requests"
 	stepFallback = "who finishes a branch"
 )
 
-// scenario is the one script of all runs. batching is a coordinator of the same
-// kind with batched responses.
+// scenario runs all steps, which are the same for every version and coordinator. batching is a second coordinator of
+// the same kind, which batches its responses.
 func (r *run) scenario(batching coordinator) {
 	r.orders = r.launch("the process that registered the branch", r.app, "127.0.0.1")
 	r.stock = r.launch("the other application", "stock", "127.0.0.1")
@@ -57,7 +57,7 @@ func (r *run) scenario(batching coordinator) {
 }
 
 func (r *run) registration() {
-	// The oldest client connects when it has something to say.
+	// The oldest client connects only when it sends its first request.
 	r.orders.Must(command{"op": "rollback", "xid": r.begin(r.orders)})
 	var lines []string
 	for _, s := range slices.Concat(r.orders.tap.since(0), r.stock.tap.since(0)) {
@@ -115,13 +115,13 @@ func (r *run) atRollback() {
 }
 
 func (r *run) atDirty() {
-	// A row of its own: it stays locked.
+	// Use a separate row, because it stays locked after this step.
 	r.exec("INSERT INTO account (id, owner, money) VALUES (9, 'ida', 100)")
 	x := r.begin(r.orders)
 	r.tell("statement", r.orders, sqlOn(atDB, x, "UPDATE account SET money = money - 30 WHERE id = 9"))
 	r.exec("UPDATE account SET money = 5 WHERE id = 9")
 	r.tell("rollback", r.orders, command{"op": "rollback", "xid": x})
-	if r.version == "1.4.2" { // which has it tried again for ever
+	if r.version == "1.4.2" { // with this version, the rollback is retried forever
 		r.endsWithin(2*time.Second, r.orders, x)
 	} else {
 		r.ends(r.orders, x)
@@ -167,7 +167,7 @@ func (r *run) tccRefused() {
 	r.orders.Must(command{"op": "obey", "obey": true})
 	r.ends(r.orders, x)
 	r.see("orders repeated: %v", r.orders.tap.count(mark, protocol.TypeBranchCommit) > 2)
-	var calls []string // a refusal is repeated as often as the time allows
+	var calls []string // without duplicates, because the number of retries depends on timing
 	for _, event := range r.orders.Must(command{"op": "events"}).Events {
 		if !slices.Contains(calls, event) {
 			calls = append(calls, event)
@@ -205,10 +205,9 @@ func (r *run) prepared(x string) (n int) {
 }
 
 func (r *run) xaCommit() {
-	// Each version with the driver that its XA works with on MariaDB 10. With
-	// MySQL's the clients from 1.6 on would take MariaDB 10 for a MySQL
-	// that lets any session finish a prepared branch, and hand its connection out
-	// again; the older ones know no other driver.
+	// Give each version the JDBC driver with which its XA works on MariaDB 10. With MySQL's driver, clients from 1.6 on
+	// mistake MariaDB 10 for a MySQL version in which any session can finish a prepared branch, and they reuse the
+	// branch's connection. Older clients support only MySQL's driver.
 	url := r.url
 	if r.version != "1.4.2" && r.version != "1.5.2" {
 		url = strings.Replace(url, "jdbc:mysql:", "jdbc:mariadb:", 1)
@@ -268,7 +267,8 @@ func (r *run) lockConflict() {
 	r.refill()
 }
 
-// failFast begins again if the machine was so busy that the coordinator stopped waiting for the rollback.
+// failFast runs duringRollback. It repeats the step if the machine was so busy that the coordinator stopped waiting for
+// the rollback.
 func (r *run) failFast() {
 	if _, ours := r.tc.(*testenv.Coordinator); !ours && r.version == "1.4.2" {
 		r.duringRollback() // this client cannot read Java's answer, and always waits for longer than the coordinator does
@@ -283,7 +283,8 @@ func (r *run) failFast() {
 	}
 }
 
-// duringRollback holds a rollback up, notes what another transaction sees meanwhile, and returns how long the rollback took.
+// duringRollback blocks a rollback, records the replies that another transaction gets meanwhile, and returns how long
+// the rollback took.
 func (r *run) duringRollback() (took time.Duration) {
 	x := r.begin(r.orders)
 	r.orders.Must(sqlOn(atDB, x, transfer[0]))
@@ -313,7 +314,7 @@ func (r *run) duringRollback() (took time.Duration) {
 
 func (r *run) timeout() {
 	var x string
-	for timeout := 4_000; ; timeout *= 4 { // a busy machine may need longer until the branch is there
+	for timeout := 4_000; ; timeout *= 4 { // a busy machine may need longer to register the branch
 		x = r.beginNamed(r.orders, "slow", timeout)
 		tried := r.orders.Do(command{"op": "try", "xid": x, "name": action})
 		if tried.Error == "" {
@@ -363,7 +364,8 @@ func (r *run) unknown() {
 	r.tell("a lock query", r.orders, r.lockQuery(nobody))
 }
 
-// template has Seata's own template end transactions whose fate changes inside.
+// template runs transactions with Seata's transaction template. Some of them are decided or time out while their
+// business code is still running.
 func (r *run) template() {
 	within := func(label, end string, timeoutMillis int, meanwhile func(x string)) {
 		r.orders.Write(command{"op": "template", "name": "template", "timeout": timeoutMillis})
@@ -390,10 +392,11 @@ func (r *run) template() {
 	})
 }
 
-// reconnected waits until a client speaks to the coordinator that took the place of its own after
-// the mark: its requests connect it, and the connection registers all its resources. Old
-// clients may stall: their reader waits for a lock that is held by who waits for
-// the answer, until that request's time-out of 30 s.
+// reconnected waits until a client has connected to the coordinator that replaced its previous coordinator after mark.
+// The requests sent here make the client connect, and the new connection registers all its resources.
+//
+// Old clients may stall until a request times out after 30 s. Their reader thread waits for a lock, which is held by
+// the thread that waits for the reply.
 func (r *run) reconnected(c *client, mark int) {
 	r.t.Helper()
 	require.True(r.t, await(4*time.Minute, func() bool {
@@ -431,8 +434,8 @@ func (r *run) restart() {
 	r.stock.Must(command{"op": "rollback", "xid": other})
 }
 
-// carried says in which frames a client's messages travelled: requests of the
-// types, and their results.
+// carried records, for each of the request types, the kinds of frame in which the client's requests and their results
+// were sent.
 func (r *run) carried(c *client, mark int, types ...protocol.TypeCode) {
 	for _, request := range types {
 		frames := map[protocol.TypeCode][]string{}
@@ -469,7 +472,7 @@ func (r *run) merged(batching coordinator) {
 	r.reconnect(r.second, r.tc)
 }
 
-// reconnect has a client lose its connections, and find another coordinator where its own was.
+// reconnect closes a client's connections, redirects it to the coordinator tc, and waits until it has connected again.
 func (r *run) reconnect(c *client, tc coordinator) {
 	mark := c.tap.mark()
 	c.tap.LeadTo(tc.Address())
@@ -477,8 +480,8 @@ func (r *run) reconnect(c *client, tc coordinator) {
 	r.reconnected(c, mark)
 }
 
-// fallback kills one process after the other and looks who gets the orders for
-// branches that the first one registered.
+// fallback kills one process after another, and records which remaining process gets the phase-two requests for the
+// branches that the first process registered.
 func (r *run) fallback() {
 	clients := []*client{r.orders, r.second, r.distant, r.stock}
 	xids := []string{r.tries(r.orders, 1), r.tries(r.orders, 1), r.tries(r.orders, 1), r.tries(r.orders, 1)}
@@ -502,7 +505,7 @@ func (r *run) killed(c *client) {
 	ours, ok := r.tc.(*testenv.Coordinator)
 	if !ok {
 		c.Kill()
-		time.Sleep(500 * time.Millisecond) // a Java coordinator does not tell what it has noticed
+		time.Sleep(500 * time.Millisecond) // a Java coordinator cannot be asked whether it has noticed
 		return
 	}
 	connections := func() float64 {

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// tap stands between one client and its coordinator and notes every message.
+// tap is a proxy between one client and its coordinator, which records every message.
 type tap struct {
 	*relay.Relay
 
@@ -19,11 +19,10 @@ type tap struct {
 	seen []seen
 }
 
-// seen is one message. Its type names its direction.
+// seen is one recorded message. Its direction follows from its type.
 type seen struct {
 	message protocol.Message
-	// frame is the type of what the frame carried: message itself, or what
-	// message is merged into.
+	// frame is the type of the frame's body: the type of message itself, or of the merged message that contains it.
 	frame protocol.TypeCode
 }
 
@@ -35,7 +34,7 @@ func newTap(t *testing.T, from string) *tap {
 	return r
 }
 
-// mark is the number of messages seen; since returns those after a mark.
+// mark returns the number of messages recorded so far. Pass it to since or count to select the later messages.
 func (r *tap) mark() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,7 +47,7 @@ func (r *tap) since(mark int) []seen {
 	return append([]seen(nil), r.seen[mark:]...)
 }
 
-// count is how many messages of a type were seen since a mark.
+// count returns how many messages of the given types were recorded after mark.
 func (r *tap) count(mark int, types ...protocol.TypeCode) (n int) {
 	for _, s := range r.since(mark) {
 		for _, t := range types {

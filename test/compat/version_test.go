@@ -10,11 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// versions are the clients, oldest first. The last is the newest on Maven Central.
+// versions lists the client versions, oldest first. The last is the newest on Maven Central.
 var versions = []string{"1.4.2", "1.5.2", "1.6.1", "1.8.0", "2.0.0", "2.2.0", "2.5.0", "2.6.0"}
 
-// group is where Maven has a version, and the prefix of its packages: Seata moved
-// to Apache with 2.1.
+// group returns the Maven group of a version, which is also the prefix of its Java packages. Seata moved to Apache with
+// version 2.1.
 func group(version string) string {
 	if strings.HasPrefix(version, "1.") || version == "2.0.0" {
 		return "io.seata"
@@ -22,8 +22,8 @@ func group(version string) string {
 	return "org.apache.seata"
 }
 
-// driver is MySQL's JDBC driver for a version. The connection pool of 1.4.2 finds
-// its way about no newer one when it makes XA connections.
+// driver returns the Maven coordinates of MySQL's JDBC driver for a client version. The connection pool of 1.4.2 cannot
+// create XA connections with a newer driver.
 func driver(version string) (group, artifact, driverVersion string) {
 	if version == "1.4.2" {
 		return "mysql", "mysql-connector-java", "8.0.11"
@@ -31,7 +31,7 @@ func driver(version string) (group, artifact, driverVersion string) {
 	return "com.mysql", "mysql-connector-j", "8.0.33"
 }
 
-// classpath is the class path of the driver program, compiled for a version.
+// classpath compiles the Java test program for a client version, and returns its class path.
 func classpath(version string) (string, error) {
 	pom, err := os.ReadFile("client/pom.xml")
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Wherever a cancellation strikes, its error blames neither the coordinator nor the connection.
+// At whichever point a caller is cancelled, the error must blame neither the coordinator nor the connection.
 func TestCancelledCallers(t *testing.T) {
 	c := connect(t)
 	for _, d := range databases {
@@ -28,13 +28,13 @@ func TestCancelledCallers(t *testing.T) {
 				}
 				for _, st := range s.create(1) {
 					if _, err := tx.ExecContext(ctx, st.text, st.args...); err != nil {
-						_ = tx.Rollback() // database/sql may have done it
+						_ = tx.Rollback() // database/sql may already have rolled back
 						return err
 					}
 				}
 				return tx.Commit()
 			}
-			within := time.Millisecond // it follows the duration of a purchase
+			within := time.Millisecond // adapts to the duration of a purchase
 			for range 40 * *shops {
 				ctx, cancel := context.WithCancel(t.Context())
 				time.AfterFunc(rand.N(within), cancel)

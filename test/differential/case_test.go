@@ -17,23 +17,26 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// migrationsPerSchema is an average. DDL costs as much as many cases do.
+// migrationsPerSchema is the average number of migrations for each schema. It is small, because DDL takes as long as
+// many cases.
 const migrationsPerSchema = 6
 
-// globalTx is one case.
+// globalTx is one test case: a global transaction on the subject (the database under AT), mirrored on the twin (the
+// plain database).
 //
-// If it is to roll back, the twin runs it in a single local transaction. A migration ends that early: the twin rolls
-// back, is migrated, and so has the rows that the subject must have in the end.
+// If the case will roll back, the twin runs it in a single local transaction. A migration ends that local transaction
+// early. The twin then rolls back and is migrated, so it has the rows that the subject must have in the end.
 type globalTx struct {
 	*world
 	ctx      context.Context
-	table    *table // of most statements, and of the migration
+	table    *table // the target of most statements, and of the migration
 	commits  bool
 	twinDone bool        // the twin has rolled back, and runs no more statements
-	migrated []rm.Branch // the branches that a migration has followed
+	migrated []rm.Branch // the branches that ran before a migration
 }
 
-// runCase reports false if a rollback has stopped for good, after which subject and twin differ.
+// runCase runs one random case. It returns false if a rollback has stopped permanently, because the subject and the
+// twin then differ.
 func (w *world) runCase() bool {
 	w.stats.cases++
 	w.trace = nil
@@ -43,7 +46,7 @@ func (w *world) runCase() bool {
 	branches := pick(w.generator, 1, 1, 1, 2, 2, 3)
 	migrateAfter := -1
 	if w.IntN(*perSchema) < migrationsPerSchema {
-		branches += 2 // make the most of it
+		branches += 2 // more branches, to get more coverage from the expensive migration
 		migrateAfter = pick(w.generator, 0, 1+w.IntN(branches-1), branches)
 	}
 	if migrateAfter == 0 {
@@ -191,8 +194,8 @@ var refusals = []error{
 	at.ErrKeyUnknown, image.ErrUnlockable,
 }
 
-// asText turns values of MySQL's binary protocol into those of its text protocol. AT may add arguments to a statement
-// that had none, which makes its result more exact.
+// asText converts values of MySQL's binary protocol to their form in the text protocol. AT may add arguments to a
+// statement that had none. The driver then uses the binary protocol, whose results are more precise.
 var asText = strings.NewReplacer("1.2345679e+06", "1.23457e+06", `"18446744073709551615"`, "18446744073709551615")
 
 // compare runs a new statement through AT and, unless AT refuses it, on the twin. It returns AT's error.
@@ -208,7 +211,8 @@ func (c *globalTx) compare(on session, afterError bool) error {
 	abandoned := afterError && errors.Is(err, datasource.ErrMustRollBack)
 	// SQLite ignores a dropped column in a DO UPDATE that no row can reach.
 	unreachable := c.is(sqlite) && strings.Contains(s.text, "DO UPDATE") && strings.Contains(got, "does not fit the table")
-	// Images are locking reads, under the policies for UPDATE. A DELETE, or a view with its owner's permissions, may reach more.
+	// AT reads the row images with locking reads, to which the policies for UPDATE apply. A DELETE, or a view with its
+	// owner's permissions, may reach more rows.
 	unseen := s.table.secured && (s.form.effect == deletes || strings.Contains(s.text, "_view")) && errors.Is(err, at.ErrRowsMoved)
 	if abandoned || unreachable || unseen || slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) }) {
 		c.stats.refusal(s, err, abandoned || s.form.effect == unsupported || c.mayRefuse(s.table, s.form.effect == inserts))
@@ -219,7 +223,7 @@ func (c *globalTx) compare(on session, afterError bool) error {
 		return err
 	}
 	if c.is(sqlite) {
-		s.text, _, _ = strings.Cut(s.text, " FOR UPDATE") // only AT knows it
+		s.text, _, _ = strings.Cut(s.text, " FOR UPDATE") // AT accepts this clause, but SQLite itself does not
 	}
 	want, twinErr := c.run(context.Background(), c.bare, s)
 	if twinErr != nil {
@@ -260,14 +264,14 @@ func (c *globalTx) rollback(branches []rm.Branch) (finished bool) {
 	return true
 }
 
-// rollbackBranch acts as the operator, too: if the rollback stops at a migration that can be taken back, it must
-// finish after that.
+// rollbackBranch rolls back one branch. It also acts as the operator: if the rollback stops because of a migration that
+// can be reverted, it reverts the migration. The rollback must then finish.
 func (c *globalTx) rollbackBranch(b rm.Branch, mayStop bool) (finished bool) {
 	var before snapshot
 	if mayStop {
 		before = c.read(c.subject)
 	}
-	b.ApplicationData = ext.BranchChecked.AddTo(b.ApplicationData) // nobody else writes, so no row may count as already undone
+	b.ApplicationData = ext.BranchChecked.AddTo(b.ApplicationData) // there is no other writer, so no row may count as already undone
 	status, err := pick(c.generator, &c.coordinator, &c.other).resource.Rollback(context.Background(), b)
 	if status == protocol.BranchPhaseTwoRollbacked {
 		return true
@@ -287,7 +291,8 @@ func (c *globalTx) rollbackBranch(b rm.Branch, mayStop bool) (finished bool) {
 	return c.rollbackBranch(b, false)
 }
 
-// expectLocks checks that changed rows were locked, if their keys are ones that Java locks as they are written.
+// expectLocks checks that every changed row was locked. It covers only the tables whose key values appear unchanged in
+// Java's lock keys.
 func (c *globalTx) expectLocks(changed snapshot) {
 	for _, t := range c.tables {
 		if slices.Contains([]keyKind{binaryKey, commaKey, uniqueKey, noKey}, t.kind) {
@@ -295,7 +300,7 @@ func (c *globalTx) expectLocks(changed snapshot) {
 		}
 		for _, r := range changed[t.name] {
 			key := slices.Clone(r[:len(t.keyColumns())])
-			slices.Reverse(key) // Java's order of id and part
+			slices.Reverse(key) // Java puts the key's columns, id and part, in the opposite order
 			lock := schema.FullName(c.schema, t.name) + ":" + strings.ReplaceAll(strings.Join(key, "_"), `"`, "")
 			if !c.coordinator.locks[lock] {
 				c.fail("%s was changed without a lock; locked: %v", lock, c.coordinator.locks)

@@ -31,7 +31,7 @@ var (
 	blockedAfter = flag.Duration("blocked-after", 40*time.Second, "when a statement of the concurrent test counts as blocked")
 )
 
-// forEver is how long something may take before it counts as starved.
+// forEver is how long an operation may take before it counts as starved.
 const forEver = time.Minute
 
 func connect(t *testing.T) *client.Client {
@@ -44,7 +44,7 @@ func connect(t *testing.T) *client.Client {
 func TestConcurrentTransactions(t *testing.T) {
 	c := connect(t)
 	for _, d := range databases {
-		if d.is(sqlite | mySQL57) { // the one has a single writer, and in the other plain upserts lock gaps
+		if d.is(sqlite | mySQL57) { // SQLite has a single writer, and in MySQL 5.7 even plain upserts lock gaps
 			continue
 		}
 		t.Run(d.name, func(t *testing.T) {
@@ -59,7 +59,8 @@ func TestConcurrentTransactions(t *testing.T) {
 	}
 }
 
-// A restock that locked the row while it waited would have to give way to the rollback.
+// A restock is a local transaction that respects global locks. It must wait for a rollback without locking the row in
+// the database, because it would otherwise have to give way to that rollback.
 func TestARestockWaitsForARollback(t *testing.T) {
 	l := &till{database: databases[1], client: connect(t)}
 	ctx := t.Context()
@@ -116,7 +117,8 @@ func compareShops(t *testing.T, c *client.Client, d database, seed uint64, level
 	require.Equal(t, plain.tables(t), at.tables(t), "tables after contending transactions")
 }
 
-// till runs purchases on a database of its own: under AT if it has a client, and otherwise as local transactions.
+// till runs purchases on its own database. It runs them under AT if it has a client, and otherwise as local
+// transactions.
 type till struct {
 	database
 	level  sql.IsolationLevel
@@ -181,7 +183,7 @@ func (l *till) begin(ctx context.Context, p purchase) (s sale, err error) {
 	return s, err
 }
 
-// run returns the rows of a statement, or the number of affected ones.
+// run runs a statement, and returns its rows or the number of affected rows, as text.
 func (s sale) run(ctx context.Context, st statement) (string, error) {
 	result, err := new(world).run(ctx, s.local, st)
 	if err != nil {
@@ -190,7 +192,8 @@ func (s sale) run(ctx context.Context, st statement) (string, error) {
 	return result, nil
 }
 
-// end returns when nothing more happens to the purchase. Under AT, it is phase two that rolls back.
+// end commits or rolls back the purchase, and returns when it has finished. Under AT, an intended rollback commits the
+// local transaction, and leaves the undoing to phase two.
 func (s sale) end(ctx context.Context, rollsBack bool, err error) error {
 	if err != nil || rollsBack && s.global == nil {
 		err = errors.Join(err, s.local.Rollback())
@@ -212,8 +215,8 @@ func (s sale) end(ctx context.Context, rollsBack bool, err error) error {
 	return cmp.Or(failed, err)
 }
 
-// interleave runs one statement at a time, of the purchase that the schedule names. So whoever waits for another
-// purchase waits for ever, on a machine of any speed.
+// interleave runs the purchases in one goroutine. Each entry of schedule names the purchase that takes the next step. A
+// statement that waits for another purchase therefore hangs, however fast the machine is.
 func (l *till) interleave(t *testing.T, purchases []purchase, schedule []int) (trace []string) {
 	sales := make([]sale, len(purchases))
 	done := make([]int, len(purchases))
@@ -245,8 +248,8 @@ func (l *till) interleave(t *testing.T, purchases []purchase, schedule []int) (t
 func (l *till) race(t *testing.T, queues [][]purchase) {
 	var sold, yielded atomic.Int64
 	var running sync.WaitGroup
-	// PostgreSQL's REPEATABLE READ asks any program to try again. And the coordinator ends the waits for a rollback
-	// that takes seconds, as one may on a busy machine.
+	// Two errors are retried. At REPEATABLE READ, PostgreSQL reports serialization failures to any program. The
+	// coordinator also ends a wait for a rollback that takes seconds, which can happen on a busy machine.
 	again := func(err error) bool {
 		return l.is(postgres) && l.level == sql.LevelRepeatableRead && sqlerr.SQLState(err) == "40001" ||
 			errors.Is(err, tm.ErrLockConflict) && strings.Contains(err.Error(), "before that it waited") && yielded.Add(1) < 2*buyers
@@ -271,11 +274,11 @@ func (l *till) race(t *testing.T, queues [][]purchase) {
 	if n := yielded.Load(); n > 0 {
 		t.Logf("%d waits were exceeded", n)
 	}
-	_, err := l.db.Exec(fmt.Sprintf("UPDATE product SET n = n + %d WHERE id = 30", sold.Load())) // so that both sides agree
+	_, err := l.db.Exec(fmt.Sprintf("UPDATE product SET n = n + %d WHERE id = 30", sold.Load())) // undo the sales of lastItem, so that both databases agree
 	require.NoError(t, err)
 }
 
-// buy runs a whole purchase, and reports whether lastItem has matched.
+// buy runs a whole purchase, and reports whether its statement lastItem has matched a row.
 func (l *till) buy(ctx context.Context, p purchase) (gotLast bool, err error) {
 	s, err := l.begin(ctx, p)
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// coordinator serves one resource and one global transaction at a time, so it grants every lock in the end.
+// coordinator is a fake coordinator. It serves one resource and one global transaction at a time, so it eventually
+// grants every lock.
 type coordinator struct {
 	mu       sync.Mutex
 	resource rm.Resource
@@ -20,7 +21,7 @@ type coordinator struct {
 	locks    map[string]bool // table:key
 	lastID   int64
 
-	// holders are the local transactions with a reservation, and whether they have waited for it.
+	// holders maps each local transaction with a reservation to whether it has waited for that reservation.
 	holders map[string]bool
 	// The rest is set by contend.
 	dice         *rand.Rand
@@ -42,8 +43,9 @@ func (st lockStatistics) check(t *testing.T, schemas int) {
 	}
 }
 
-// contend makes the coordinator refuse some first attempts, as if another transaction had their rows, so that AT rolls
-// the statement back and runs it again. With every third seed it acts as a node on a shared store.
+// contend makes the coordinator refuse some first attempts, as if another transaction held their rows. AT must then
+// roll the statement back and run it again. For every third seed, the coordinator behaves like a node on a shared
+// store.
 func (c *coordinator) contend(t *testing.T, seed uint64, stats *lockStatistics) {
 	c.dice = rand.New(rand.NewPCG(seed, 0))
 	c.stats = stats
@@ -64,7 +66,7 @@ func (c *coordinator) ReserveLocks(_ context.Context, r rm.Reservation) error {
 	defer c.mu.Unlock()
 	waited := c.holders[r.Holder]
 	switch {
-	case r.HoldsLocks: // it cannot restart
+	case r.HoldsLocks: // the local transaction cannot restart, so it is not refused
 	case r.Wait > 0:
 		c.stats.waits++
 		waited = true

@@ -35,7 +35,7 @@ type database struct {
 	product products
 	driver  string
 	create  func(testing.TB) (dsn string)
-	percent int // of all cases; more where they are cheap
+	percent int // this database's share of all cases, which is larger if its cases are fast
 }
 
 var databases = []database{
@@ -75,7 +75,7 @@ func (d database) literal(value any) string {
 	return fmt.Sprint(value)
 }
 
-// columnType is a type, with values that are easy to damage.
+// columnType is an SQL type, with sample values that are easily corrupted by a conversion.
 type columnType struct {
 	on     products
 	name   string

@@ -23,12 +23,12 @@ type deployment struct {
 	product products
 	callers int
 	options string // of the DSN
-	// limited means that the user may only read and write rows, and maxConns is its limit on connections, if any.
+	// limited is true if the user may only read and write rows. maxConns is that user's connection limit, or 0.
 	limited  bool
 	maxConns int
-	// hidden lists catalogues of PostgreSQL that such a user may not read.
+	// hidden lists the PostgreSQL catalogues that the limited user may not read.
 	hidden string
-	// pooled is the number of sessions of a PgBouncer in transaction mode, if any.
+	// pooled is the number of sessions of a PgBouncer in transaction mode, or 0 if there is no PgBouncer.
 	pooled int
 }
 
@@ -51,7 +51,7 @@ func (d deployment) database() database {
 	return databases[slices.IndexFunc(databases, func(db database) bool { return db.product == d.product })]
 }
 
-// create returns a new database, and a pool of the bare driver with all privileges.
+// create creates a database. It returns the DSN, and a pool of the plain driver with all privileges.
 func (d deployment) create(t *testing.T) (dsn string, admin *sql.DB) {
 	dsn = createDatabase(t, d.database())
 	if d.options != "" {

@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// MySQL keeps the migration out. OceanBase (script/on-seekdb) lets it in, so AT must notice it.
+// MySQL blocks a migration while a local transaction uses the table. OceanBase (script/on-seekdb) allows the migration,
+// so AT must notice it.
 func TestMigrationInTheMiddleOfALocalTransaction(t *testing.T) {
 	dsn := createDatabase(t, database{driver: "mysql", create: testenv.MySQL})
 	admin, err := sql.Open("mysql", dsn)

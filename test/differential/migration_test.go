@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// migrations change a table, or return nothing if they do not apply to it. Each succeeds whatever rows there are,
-// because the twin may already have been rolled back.
+// migrations lists the functions that generate DDL for a table. A function returns nothing if it does not apply to the
+// table. Each migration must succeed regardless of the table's rows, because the twin may already have been rolled
+// back.
 var migrations = []func(*generator, *table) (ddl []string){
 	addColumn, dropColumn, renameColumn, widenColumn, widenColumn, addIndex, addChild,
 	addTrigger, dropTriggers, dropTriggers,

@@ -2,7 +2,7 @@ package differential
 
 import "strings"
 
-// dsnOptions are groups of options, of each of which a DSN has at most one.
+// dsnOptions lists groups of alternative DSN options. A DSN gets at most one choice from each group.
 var dsnOptions = []struct {
 	on      products
 	percent int
@@ -15,8 +15,8 @@ var dsnOptions = []struct {
 	{mySQL, 50, "tinyInt1IsBool=true"},
 	{mySQL, 20, "columnsWithAlias=true"},
 	{mySQL, 40, "time_zone=%27%2B08:00%27 time_zone=%27-03:30%27"},
-	{mySQL, 30, "charset=latin1,utf8mb4 charset=utf8 collation=utf8mb4_bin"}, // seekdb lacks latin1, and takes the second
-	{postgres, 70, "bytea_output=escape DateStyle=German DateStyle=SQL,DMY " + // which pgx cannot read in the modes that use text
+	{mySQL, 30, "charset=latin1,utf8mb4 charset=utf8 collation=utf8mb4_bin"}, // seekdb lacks latin1, and falls back to utf8mb4
+	{postgres, 70, "bytea_output=escape DateStyle=German DateStyle=SQL,DMY " + // one group, because pgx cannot read these formats in its text modes
 		"default_query_exec_mode=exec default_query_exec_mode=simple_protocol default_query_exec_mode=describe_exec"},
 	{postgres, 40, "TimeZone=Asia/Kathmandu TimeZone=America/New_York"},
 	{postgres, 30, "IntervalStyle=sql_standard IntervalStyle=iso_8601"},

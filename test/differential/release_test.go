@@ -34,8 +34,8 @@ var (
 
 const serviceVariable = "QIAO_TEST_SERVICE"
 
-// Every generated case that a release gets right is right in the working tree. Without -release, the test only shows
-// that the comparison notices a regression.
+// Every generated case that passes with a release must also pass with the working tree. Without -release, the test only
+// checks that the comparison can detect a regression.
 func TestNoRegressions(t *testing.T) {
 	if os.Getenv(serviceVariable) != "" {
 		serve(t)
@@ -66,13 +66,15 @@ func TestNoRegressions(t *testing.T) {
 	}
 }
 
-// sdkVersion is a program that runs a Service. adjust completes each transaction for it.
+// sdkVersion is a program that runs a Service with one version of the SDK. adjust modifies each transaction before it
+// is sent to that program.
 type sdkVersion struct {
 	program string
 	adjust  func(*Transaction)
 }
 
-// buildService returns the program of a commit or, without one, of the working tree.
+// buildService returns the path of a Service program that is built from commit, or from the working tree if commit is
+// empty.
 func buildService(t *testing.T, commit string) string {
 	if commit == "" {
 		self, err := os.Executable()
@@ -91,7 +93,8 @@ func buildService(t *testing.T, commit string) string {
 	return filepath.Join(tree, "service.test")
 }
 
-// regressions runs the same workloads with both versions, and describes the cases that only the first gets right.
+// regressions runs the same workloads with both versions, and describes the cases that pass only with the older
+// version.
 func regressions(t *testing.T, d deployment, was, now sdkVersion) (found []string) {
 	oldDSN, oldDB := d.create(t)
 	newDSN, newDB := d.create(t)
@@ -119,7 +122,8 @@ func regressions(t *testing.T, d deployment, was, now sdkVersion) (found []strin
 	return found
 }
 
-// run executes the workloads concurrently, and returns what was refused or wrong, by the name of the case.
+// run executes the workloads concurrently. It returns a description of each case that was refused or gave a wrong
+// result, by the name of the case.
 func (v sdkVersion) run(t *testing.T, c Connection, bare *sql.DB, workloads []workload) map[string]string {
 	service, stop := v.start(t)
 	defer stop()

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// The keys that a database makes differ between subject and twin: they are random, or a refusal has used some up.
-// They are recognized by their size or their prefix.
+// Generated keys differ between the subject and the twin, because they are random, or because a refused statement has
+// used some of them. They are recognized by their size or their prefix.
 const (
 	firstGenerated = 7_000_000
 	generated      = "generated-"

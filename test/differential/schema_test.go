@@ -16,9 +16,10 @@ type generator struct {
 	tables  []*table
 	rows    snapshot // when the current case began
 	names   int
-	version int // counts migrations
-	retyped int // counts those that changed a type
-	// revert takes the last migration back, if it is one that a rollback may wait for.
+	version int // number of migrations so far
+	retyped int // number of migrations that changed a column's type
+	// revert returns the DDL that undoes the last migration. It is set only if a rollback may have to wait until that
+	// migration is undone.
 	revert func() (ddl []string)
 }
 
@@ -26,7 +27,7 @@ func (g *generator) chance(percent int) bool { return g.IntN(100) < percent }
 
 func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
 
-// pickIf picks an element that fits. There must be one.
+// pickIf picks a random element for which fits returns true. At least one element must fit.
 func pickIf[T any](g *generator, from []T, fits func(T) bool) T {
 	for {
 		if e := pick(g, from...); fits(e) {
@@ -62,23 +63,29 @@ var keyKinds = []keyKind{
 	binaryKey, commaKey, defaultKey, uniqueKey, noKey,
 }
 
-// keyCount is how many different keys the statements name, which keeps tables tiny.
+// keyCount is the number of different keys that statements use. It keeps the tables tiny.
 const keyCount = 8
 
-// table has these columns: those of its key; n, a number for conditions; u, which may be unique; d, which only
-// triggers write; those of a foreign key; and some of random types, which migrations change.
+// table describes a generated table. It has these columns:
+//
+//   - the columns of its key
+//   - n, a number that is used in conditions
+//   - u, which may be unique
+//   - d, which only triggers write
+//   - the columns of a foreign key
+//   - some columns of random types, which migrations change
 type table struct {
 	name       string
 	kind       keyKind
 	binaryType string
-	unique     bool // u is
-	view       bool // name_view shows the key, n and u
+	unique     bool // the column u is unique
+	view       bool // there is a view <name>_view, which shows the key, n and u
 	parent     *table
 	refersU    bool // the foreign key refers to the parent's u, and not to its key
 	columns    []*column
 	triggers   []string
-	hazard     bool // AT may refuse the triggers
-	secured    bool // it has policies
+	hazard     bool // AT may refuse statements because of the triggers
+	secured    bool // the table has row-level security policies
 }
 
 type column struct {
@@ -125,7 +132,8 @@ func (t *table) referenceColumns() []string {
 	return []string{"ref", "ref_part"}[:len(t.parent.keyTypes())]
 }
 
-// fixedTables outlive the schemas. Joins and subqueries read src, and triggers count in tally.
+// fixedTables creates the tables that all schemas share. Joins and subqueries read src, and triggers keep a count in
+// tally.
 var fixedTables = []string{
 	"CREATE TABLE src (k int PRIMARY KEY, v int NOT NULL, word varchar(50))",
 	"INSERT INTO src VALUES (1, 3, 'a'), (2, 0, 'b_c'), (3, 3, 'red'), (5, 1, '1'), (7, 2, '01')",
@@ -133,7 +141,8 @@ var fixedTables = []string{
 	"INSERT INTO tally VALUES (1, 0)",
 }
 
-// createTable adds a table, which refers to parent if that has a key. Without a parent it may refer to itself.
+// createTable adds a table, with a foreign key to parent if parent has a key. A table without a parent may refer to
+// itself.
 func (g *generator) createTable(parent *table) (ddl []string) {
 	t := &table{name: g.newName("t"), unique: g.chance(50), view: g.chance(30)}
 	t.kind = pickIf(g, keyKinds, func(k keyKind) bool { return k != defaultKey || !g.is(mySQL57) })
@@ -217,7 +226,8 @@ func (g *generator) defineColumn(t *table) string {
 	return c.name + " " + c.typ.name
 }
 
-// createTrigger gives a table without triggers one that derives a column, guards, counts, or writes another table.
+// createTrigger adds a trigger to a table that has none. The trigger derives a column, rejects certain changes, counts
+// changes, or writes another table.
 func (g *generator) createTrigger(t *table) []string {
 	// SQLite cannot assign to NEW, so its triggers update the row afterwards.
 	assign := func(event, value string) []string {
@@ -279,7 +289,8 @@ func (g *generator) dropSchema() (ddl []string) {
 		if t.view {
 			ddl = append(ddl, "DROP VIEW "+t.name+"_view")
 		}
-		// SQLite deletes the rows first, and foreign keys then fire triggers.
+		// Drop the triggers first. SQLite deletes the rows before it drops a table, and foreign keys would then fire
+		// triggers.
 		ddl = append(append(ddl, dropTriggers(g, t)...), "DROP TABLE "+t.name)
 		if g.schema != "" {
 			ddl = append(ddl, "DROP TABLE public."+t.name)

@@ -2,7 +2,7 @@
 
 package differential
 
-// This file is also compiled alone within earlier releases, so it may use only what these offer.
+// This file is also compiled on its own against earlier releases, so it may use only the API of these releases.
 
 import (
 	"context"
@@ -44,10 +44,11 @@ type Connection struct {
 // Transaction is a global transaction.
 type Transaction struct {
 	Statements []Statement
-	// Explicit puts them into a local transaction. Abandoned ends that through its context, instead of committing it.
+	// Explicit runs the statements in a local transaction. Abandoned ends that local transaction by cancelling its
+	// context, instead of committing it.
 	Explicit, Abandoned bool
 	Isolation           sql.IsolationLevel
-	// Independent statements run in a global transaction of their own, while the local one is open.
+	// Independent lists statements that run in a separate global transaction, while the local transaction is open.
 	Independent []Statement
 	Commits     bool
 	Timeout     time.Duration
@@ -60,7 +61,7 @@ type Statement struct {
 	Query bool
 }
 
-// Answer is the rows of a statement, or one row with the number of affected ones.
+// Answer holds the result rows of a query. For other statements, it has one row with the number of affected rows.
 type Answer [][]any
 
 // duplex joins two pipes.
@@ -69,7 +70,8 @@ type duplex struct {
 	io.WriteCloser
 }
 
-// serve answers calls on its standard input and file 3 until the former ends.
+// serve serves RPC calls until its standard input ends. It reads requests from standard input, and writes replies to
+// file descriptor 3.
 func serve(t *testing.T) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "comparison"})
 	require.NoError(t, err)
@@ -88,7 +90,7 @@ func (s *Service) Logged(_ bool, message *string) error {
 	return nil
 }
 
-// Open must precede Run.
+// Open opens the service's database. It must be called before Run.
 func (s *Service) Open(c Connection, _ *bool) (err error) {
 	s.db, err = datasource.Open(context.Background(), s.client.RM(), datasource.Config{Driver: c.Driver, DSN: c.DSN})
 	if err == nil {
@@ -97,7 +99,7 @@ func (s *Service) Open(c Connection, _ *bool) (err error) {
 	return err
 }
 
-// Run returns when the transaction has ended.
+// Run runs a global transaction, and returns when it has ended.
 func (s *Service) Run(tx Transaction, answers *[]Answer) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*tx.Timeout)
 	defer cancel()

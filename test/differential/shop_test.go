@@ -9,26 +9,26 @@ import (
 const (
 	// buyers is how many transactions are open at once.
 	buyers = 4
-	// oldOrders is how many orders exist at first. Buyer b has those from 10b+1 to 10b+9, and the others stay as they
-	// are, so that the gap locks of plain statements are far from new rows.
+	// oldOrders is the number of orders that exist at the start. Buyer b owns the orders 10b+1 to 10b+9. The remaining
+	// orders are never changed, which keeps the gap locks of plain statements far from new rows.
 	oldOrders = 10*buyers + 10
 )
 
 var shopTables = []string{"product", "tag", "orders", "line", "order_tag", "visit"}
 
-// shop generates a schema with foreign keys and unique indexes, and transactions as ORMs write them. By construction
-// none of them fails as plain SQL, and their outcome does not depend on their order.
+// shop generates a schema with foreign keys and unique indexes, and transactions like those that ORMs produce. By
+// construction, no transaction fails as plain SQL, and the outcome does not depend on the order of the transactions.
 type shop struct {
 	*generator
 	cascades bool
 	lastKey  int
 }
 
-// purchase is a local transaction in a global one.
+// purchase describes a global transaction that consists of one local transaction.
 type purchase struct {
 	statements []statement
 	rollsBack  bool
-	// restocks means that it runs outside of global transactions, and respects their locks.
+	// restocks is true if the purchase runs outside of any global transaction, but respects global locks.
 	restocks bool
 }
 
@@ -63,7 +63,7 @@ func (s *shop) schema() []string {
 	}
 }
 
-// key ascends, as the keys of most programs do, so all new rows fall into the same gap of an index.
+// key returns a new key. Keys ascend, as in most programs, so all new rows fall into the same gap of an index.
 func (s *shop) key() int {
 	s.lastKey++
 	return s.lastKey
@@ -76,7 +76,7 @@ func (s *shop) sql(text string, args ...any) statement {
 	return statement{text: text, args: args, query: strings.Contains(text, "RETURNING") || strings.HasPrefix(text, "SELECT")}
 }
 
-// onConflict is what an INSERT does with a row that exists.
+// onConflict selects how an INSERT handles a row that already exists.
 type onConflict int
 
 const (
@@ -87,7 +87,8 @@ const (
 	replaces
 )
 
-// insert writes as many rows as there are arguments for. overwrites assigns the last column.
+// insert builds an INSERT with as many rows as args has values for. With the mode overwrites, a conflict updates the
+// last column.
 func (s *shop) insert(how onConflict, table, columns string, args ...any) statement {
 	names := strings.Split(columns, ", ")
 	row := "(?" + strings.Repeat(", ?", len(names)-1) + ")"
@@ -121,7 +122,7 @@ func (s *shop) create(product int) []statement {
 	all := []statement{s.insert(anyhow(), "orders", "id, code, n", order, order, 0)}
 	if s.chance(50) {
 		all = append(all, s.insert(anyhow(), "line", "order_id, product_id, code, n", order, product, line, 1, order, product, s.key(), 2))
-	} else { // and saves it again, with one more line
+	} else { // insert a line, and then save it again together with one more line
 		const columns = "id, order_id, product_id, code, n"
 		more := s.key()
 		all = append(all, s.insert(anyhow(), "line", columns, line, order, product, line, 1),
@@ -153,10 +154,10 @@ func (s *shop) amend(buyer int) []statement {
 	)
 }
 
-// unrelated returns a purchase that waits for that of no other buyer.
+// unrelated returns a purchase that never has to wait for another buyer's purchase.
 func (s *shop) unrelated(buyer int) purchase {
 	product := 20
-	if s.is(postgres) { // where a reference does not keep another buyer from updating the row
+	if s.is(postgres) { // in PostgreSQL, referring to a row does not keep another buyer from updating it
 		product = 1 + s.IntN(buyers)
 	}
 	parts := [][]statement{s.create(product), s.amend(buyer), {s.sql("UPDATE product SET n = n - 1 WHERE id = ?", 1+buyer)}}
@@ -164,10 +165,10 @@ func (s *shop) unrelated(buyer int) purchase {
 	return purchase{statements: slices.Concat(parts...), rollsBack: s.chance(40)}
 }
 
-// lastItem sells a product that is nearly sold out. Whether it matches does depend on the order.
+// lastItem sells a product that is nearly sold out. Whether it matches a row depends on the order of the transactions.
 const lastItem = "UPDATE product SET n = n - 1 WHERE id = 30 AND n >= 1"
 
-// contended returns a purchase that shares rows with those of others. All lock them in the same order.
+// contended returns a purchase that shares rows with other purchases. All purchases lock these rows in the same order.
 func (s *shop) contended(round int) purchase {
 	p := purchase{rollsBack: s.chance(30)}
 	switch debit := s.sql("UPDATE product SET n = n - ? WHERE id = 1", 1+s.IntN(9)); s.IntN(6) {
@@ -180,7 +181,7 @@ func (s *shop) contended(round int) purchase {
 	case 2:
 		count := s.spell("ON DUPLICATE KEY UPDATE n = n + 1", "ON CONFLICT (id) DO UPDATE SET n = visit.n + 1", "")
 		p.statements = append(s.create(20), s.sql("INSERT INTO visit VALUES (?, 1) "+count, round))
-		p.rollsBack = p.rollsBack && s.is(postgres) // in InnoDB, those who wait for an insert deadlock if it rolls back
+		p.rollsBack = p.rollsBack && s.is(postgres) // in InnoDB, transactions that wait for an insert deadlock if it rolls back
 	default:
 		p.statements = s.create(1)
 		if s.is(postgres) && s.chance(50) {

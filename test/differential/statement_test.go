@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// statement is SQL whose outcome does not depend on the order in which the database finds rows: a rollback changes
-// that order in the subject.
+// statement is a generated SQL statement. Its outcome must not depend on the order in which the database finds rows,
+// because a rollback changes that order in the subject.
 type statement struct {
 	form     form
 	table    *table
@@ -78,7 +78,8 @@ var forms = []form{
 	{mySQL, 2, deletes, "DELETE {t} FROM {t} JOIN src ON v = n WHERE {where}"},
 	{postgres, 2, deletes, "DELETE FROM {t} USING src WHERE v = n AND {where}"},
 	{postgres, 1, deletes, "WITH p AS (DELETE FROM {t} WHERE {where} RETURNING n) SELECT n FROM p"},
-	// The aggregate reads all of c first. In a join, some plans would have it skip the rows that p has deleted so far.
+	// The aggregate reads all of c first. With a join, some plans would make c skip the rows that p has already
+	// deleted.
 	{postgres, 1, deletes, "WITH c AS (SELECT n AS m FROM {t} WHERE {where} ORDER BY n LIMIT 2 FOR UPDATE), " +
 		"p AS (DELETE FROM {t} USING (SELECT array_agg(m) AS ms FROM c) AS a WHERE n = ANY (ms) RETURNING n) SELECT count(*) FROM p"},
 	{postgres, 1, deletes, "{no triggers}WITH p AS (DELETE FROM {t} WHERE {where} RETURNING n) " +
@@ -118,7 +119,7 @@ func (g *generator) statement(t *table) statement {
 	}
 }
 
-// build reports false if the form does not apply to the table.
+// build generates a statement of form f for table t. It returns false if the form does not apply to the table.
 func (g *generator) build(f form, t *table) (statement, bool) {
 	b := builder{generator: g, s: statement{form: f, table: t}, t: t, placeholders: pick(g, 0, 50, 100, 100)}
 	b.s.prepared = g.chance(15)
@@ -127,7 +128,8 @@ func (g *generator) build(f form, t *table) (statement, bool) {
 	b.require(!g.is(sqlite) || t.parent != t || !strings.HasPrefix(f.text, "REPLACE"))
 	b.s.text = b.expand(f.text)
 	if g.is(postgres) && g.retyped > 0 {
-		// pgx caches the types of a text, with or without AT.
+		// pgx caches the types of a statement by its text, with or without AT. So change the text after a type has
+		// changed.
 		b.s.text = strings.Replace(b.s.text, " ", fmt.Sprintf(" /* %d */ ", g.retyped), 1)
 	}
 	return b.s, !b.unfit
@@ -138,7 +140,7 @@ type builder struct {
 	*generator
 	s            statement
 	t            *table
-	placeholders int // percent of the values
+	placeholders int // percentage of the values that are passed as arguments
 	unfit        bool
 }
 
@@ -165,7 +167,7 @@ func (b *builder) part(name string) string {
 		return b.value(b.IntN(5))
 	case "key":
 		columns := t.keyColumns()
-		if strings.Contains(b.s.form.text, "ON CONFLICT") { // or they would be ambiguous
+		if strings.Contains(b.s.form.text, "ON CONFLICT") { // unqualified column names would be ambiguous
 			for i := range columns {
 				columns[i] = t.name + "." + columns[i]
 			}
@@ -182,7 +184,7 @@ func (b *builder) part(name string) string {
 	case "where":
 		return b.expand(pick(b.generator, "{key}", pick(b.generator, conditions...)))
 	case "limit":
-		b.require(t.kind != noKey && t.kind != defaultKey) // these have no common order with the twin
+		b.require(t.kind != noKey && t.kind != defaultKey) // such tables sort differently in the subject and the twin
 		return "ORDER BY n, " + list(t.keyColumns()) + " LIMIT " + b.value(1+b.IntN(2))
 	case "set":
 		return b.assignments()
@@ -191,7 +193,7 @@ func (b *builder) part(name string) string {
 	case "select":
 		return b.selection()
 	case "columns":
-		star := fmt.Sprintf("*, %d AS version", b.version) // pgx's cache fails if * gets another meaning
+		star := fmt.Sprintf("*, %d AS version", b.version) // a new text after each migration, because pgx's cache fails if * changes its meaning
 		return pick(b.generator, "id", "n + 1 AS m, "+pick(b.generator, t.columns...).name, star)
 	case "returning":
 		if b.chance(70) || b.is(mySQL8|mySQL57) || b.is(mariaDB) && b.s.form.effect == updates {
@@ -226,7 +228,7 @@ func (b *builder) equals(columns []string, values []any) (pairs []string) {
 	return pairs
 }
 
-// someKey returns a key that probably exists, or that probably does not.
+// someKey returns a key that probably exists if exists is true, and otherwise a key that probably does not.
 func (g *generator) someKey(t *table, exists bool) (key []any) {
 	for range 6 {
 		key = t.key(g.IntN(keyCount))
@@ -235,7 +237,7 @@ func (g *generator) someKey(t *table, exists bool) (key []any) {
 			break
 		}
 	}
-	if t.kind == textKey && g.chance(10) { // the same key to MySQL
+	if t.kind == textKey && g.chance(10) { // MySQL treats the uppercase text as the same key
 		key[0] = strings.ToUpper(key[0].(string))
 	}
 	return key
@@ -286,7 +288,7 @@ func (b *builder) assignments() string {
 	return list(set)
 }
 
-// omitsKey decides whether the database makes the keys of the new rows.
+// omitsKey decides whether an INSERT omits the key, so that the database generates it.
 func (b *builder) omitsKey() bool {
 	omits := (b.t.kind == generatedKey || b.t.kind == defaultKey) && b.chance(50)
 	b.s.insertID = omits && b.t.kind == generatedKey && b.s.form.effect == inserts && !b.is(postgres)

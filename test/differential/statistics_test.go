@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// statistics keeps the test from passing by doing nothing.
+// statistics counts how much the generated cases have exercised, so that the test cannot pass by doing nothing.
 type statistics struct {
 	schemas, migrations int
 	cases, withBranches int
@@ -66,7 +66,8 @@ func reason(err error) string {
 	return fmt.Sprintf("%.160s", particulars.ReplaceAllString(fmt.Sprint(err), "_"))
 }
 
-// check prints the shares, and bounds those whose sample is large enough.
+// check prints the proportions of refusals and failures. It fails the test if a proportion exceeds its limit, provided
+// that the sample is large enough.
 func (st *statistics) check(t *testing.T) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d cases, %d schemas, %d migrations", st.cases, st.schemas, st.migrations)

@@ -8,15 +8,17 @@ import (
 	"strings"
 )
 
-// tenancy is how a service on PostgreSQL keeps its tenants apart. Its zero value does not.
+// tenancy describes how a service on PostgreSQL keeps its tenants apart. The zero value means that there are no
+// tenants.
 type tenancy struct {
-	// login is the service's user, who owns nothing. It can take the roles login_0 and login_1.
+	// login is the service's database user, who owns no objects. It can switch to the roles <login>_0 and <login>_1.
 	login string
-	// schema has the tables, and is not on the search path of the DSN. public has others of the same names.
+	// schema contains the tables, and is not on the search path of the DSN. The schema public has different tables with
+	// the same names.
 	schema string
 }
 
-// createTenancy returns the DSN of the service.
+// createTenancy creates the roles and schemas for tenants, and returns the DSN with which the service connects.
 func (w *world) createTenancy(dsn string) string {
 	w.login = "u" + strings.ToLower(rand.Text()[:12]) // roles belong to the whole server
 	named := strings.NewReplacer("USER", w.login, "ROLES", fmt.Sprintf("%s, %[1]s_0, %[1]s_1", w.login)).Replace

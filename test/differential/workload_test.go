@@ -14,15 +14,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// workload is what one caller does, on tables of its own. Only its last case keeps its changes, so that all cases begin
-// with the same rows, whichever of them a version refuses.
+// workload holds the cases that one caller runs, on its own tables. Only the last case keeps its changes. All cases
+// therefore start with the same rows, even if a version refuses some of them.
 type workload struct {
 	// setup creates and fills the tables, and dump reads them.
 	setup, dump []Statement
 	cases       []workloadCase
 }
 
-// workloadCase is a transaction with the bare driver's answers, and with the rows that it must leave.
+// workloadCase is a transaction with its expected results: the plain driver's answers, and the rows that the tables
+// must have afterwards.
 type workloadCase struct {
 	Transaction
 	answers, rows string
@@ -75,7 +76,7 @@ func (b *workloadBuilder) setUp(s statement) error {
 	return err
 }
 
-// createTables returns the description of their rows.
+// createTables creates and fills the caller's tables, and returns a description of their rows.
 func (b *workloadBuilder) createTables(d deployment) string {
 	parent := b.createTable(nil)
 	for _, text := range slices.Concat(fixedTables, parent, b.createTable(b.tables[0])) {
@@ -113,7 +114,7 @@ func (b *workloadBuilder) transaction(d deployment, commits bool) Transaction {
 	}
 	tx.Isolation = pick(b.generator, sql.LevelDefault, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable)
 	switch spare := d.pooled == 0 && d.maxConns == 0; {
-	case !commits && d.maxConns == 0 && b.chance(10): // its connection is not free at once
+	case !commits && d.maxConns == 0 && b.chance(10): // the connection of an abandoned transaction is not freed immediately
 		tx.Abandoned, tx.Commits = true, true
 	case spare && tx.Isolation == sql.LevelReadCommitted && b.chance(20):
 		tx.Statements = append(tx.Statements, b.own(statement{text: "SELECT n FROM tally WHERE id = 2 FOR UPDATE", query: true}))

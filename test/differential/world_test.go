@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 )
 
-// side is a connection of the bare driver.
+// side is a connection of the plain driver to the subject or the twin.
 type side struct {
 	*sql.Conn
 	readers map[string]*sql.Stmt // prepared, because MySQL's text protocol rounds floats
@@ -24,7 +24,8 @@ func (s side) exec(text string, args ...any) error {
 	return err
 }
 
-// world is the subject and the twin with the schema of one seed.
+// world holds the two databases, with the schema that one seed generates. Statements run on the subject through AT, and
+// on the twin through the plain driver.
 type world struct {
 	*generator
 	t     *testing.T
@@ -34,13 +35,14 @@ type world struct {
 	coordinator coordinator
 	at          *sql.DB // the subject through AT
 	bare        side    // the twin, with the same options
-	// subject and twin are their owner's connections. They have no options, which could hide a difference.
+	// subject and twin are connections of the databases' owner. They use no DSN options, because an option could hide a
+	// difference.
 	subject, twin side
-	// other serves a second process on the subject, which only rolls back.
+	// other is the coordinator of a second process that uses the subject, and that only performs rollbacks.
 	other        coordinator
 	otherOptions string
 
-	recent   []statement // are repeated, to meet what AT has cached
+	recent   []statement // repeated now and then, to exercise AT's caches
 	prepared map[string]*sql.Stmt
 	ddl      []string
 	trace    []any // of the current case
@@ -66,7 +68,7 @@ func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string,
 		w.apply(g.createTable(pick(g, append([]*table{nil, g.tables[len(g.tables)-1]}, g.tables...)...)))
 	}
 	var err error
-	const lockWait = time.Minute // a refused attempt must get its second one on a busy machine
+	const lockWait = time.Minute // long enough for a refused attempt to be retried on a busy machine
 	w.at, err = datasource.Open(t.Context(), &w.coordinator, datasource.Config{Driver: d.driver, DSN: withOptions(subjectDSN, g.options), LockWait: lockWait})
 	w.must(err)
 	t.Cleanup(func() { w.must(w.at.Close()) })
@@ -89,7 +91,7 @@ func (w *world) open(dsn string) side {
 	return side{conn, map[string]*sql.Stmt{}}
 }
 
-// apply runs DDL on both databases, behind AT's back.
+// apply runs DDL on both databases, bypassing AT.
 func (w *world) apply(ddl []string) {
 	for _, text := range ddl {
 		w.ddl = append(w.ddl, text+";")
@@ -104,11 +106,12 @@ func (w *world) migrate(t *table) {
 	w.apply(ddl)
 	w.stats.migrations++
 	if w.is(postgres) && w.retyped != retyped {
-		w.recent = nil // they would fail in pgx's cache
+		w.recent = nil // these statements would fail, because pgx has cached their old types
 	}
 }
 
-// fill gives both databases more rows, outside of global transactions. Some violate constraints.
+// fill inserts more rows into both databases, outside of global transactions. Some of the inserts violate constraints,
+// and are skipped.
 func (w *world) fill(t *table) {
 	for range 4 {
 		s, _ := w.build(form{effect: inserts, text: "INSERT INTO {t} {values}"}, t)
@@ -166,7 +169,8 @@ type session interface {
 	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
 }
 
-// prepare keeps AT's prepared statements, so that they live through transactions and migrations.
+// prepare returns a prepared statement for text. It keeps AT's prepared statements, so that they are reused across
+// transactions and migrations.
 func (w *world) prepare(ctx context.Context, on session, text string) (stmt *sql.Stmt, err error) {
 	if twin, ok := on.(side); ok {
 		return twin.PrepareContext(ctx, text)
@@ -179,7 +183,7 @@ func (w *world) prepare(ctx context.Context, on session, text string) (stmt *sql
 	case inTx:
 		return tx.StmtContext(ctx, stmt), nil
 	case stmt == nil:
-		if !strings.Contains(text, "FOR UPDATE") { // which SQLite accepts only in a global transaction
+		if !strings.Contains(text, "FOR UPDATE") { // on SQLite, FOR UPDATE is accepted only in a global transaction
 			ctx = context.Background()
 		}
 		stmt, err = w.at.PrepareContext(ctx, text)
@@ -210,7 +214,7 @@ func (w *world) run(ctx context.Context, on session, s statement) (string, error
 		}
 		columns, set, err := readRows(rows)
 		if len(set) == 0 && s.form.effect == deletes && w.is(mariaDB) {
-			columns = nil // the server names none if its optimizer sees that no row can match
+			columns = nil // MariaDB returns no column names if its optimizer sees that no row can match
 		}
 		return fmt.Sprint(columns, set.masked()), err
 	}

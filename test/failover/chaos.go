@@ -140,6 +140,8 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 		fmt.Printf("%4.0f s  %s\n", time.Since(began).Seconds(), fmt.Sprintf(format, args...))
 	}
 	say("seed %d: %d strikes on %d nodes", c.Seed, c.Strikes, c.Nodes)
+
+	// Start the cluster.
 	f := &fleet{slow: c.Slow}
 	for i := range c.Nodes {
 		n := f.add(names[i], addressOf(i)+":8091", c.Dir)
@@ -150,6 +152,7 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.stop()) }()
 
+	// Open one shop for each mode. If a shop fails, the whole run is canceled.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	closing := make(chan struct{})
@@ -171,6 +174,8 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 		})
 	}
 	opening.Wait()
+
+	// Inject the faults.
 	for i, s := range planOf(c.Seed, c.Nodes, c.Strikes) {
 		say("%2d  %v", i+1, s)
 		err = f.suffer(ctx, s, c.disks())
@@ -180,6 +185,8 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 			break
 		}
 	}
+
+	// Close the shops, which then check their accounts.
 	close(closing)
 	say("the cluster has peace; the shops close, and their transactions end")
 	shops.Wait()

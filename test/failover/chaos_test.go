@@ -20,7 +20,8 @@ func TestMain(m *testing.M) {
 	leaks.VerifyTestMain(m)
 }
 
-// Nodes are killed, frozen, cut off, and lose their disks while two shops work. make chaos does more of it.
+// Nodes are killed, frozen and cut off, and lose their disks, while two shops take orders. "make chaos" runs a longer
+// version.
 func TestChaos(t *testing.T) {
 	testenv.Integration(t)
 	c := chaos{Seed: 261, Nodes: 3, Strikes: 4, Modes: []string{"at", "tcc"}, Program: testenv.DemoProgram(t), Dir: t.TempDir()}
@@ -34,7 +35,7 @@ func TestChaos(t *testing.T) {
 	require.Equal(t, 2, strings.Count(said.String(), "consistent: yes"))
 }
 
-// Equal seeds make equal plans, in which every kind of strike comes before one comes again.
+// The same seed gives the same plan, and every kind of fault occurs once before any kind repeats.
 func TestPlansFollowFromTheSeed(t *testing.T) {
 	plan := planOf(7, 3, 2*int(kinds))
 	require.Equal(t, plan, planOf(7, 3, 2*int(kinds)))

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Two leaders are killed under load: others take over, and what was acknowledged
-// stands. How long it takes is for make failover to say.
+// Two leaders are killed under load. Other nodes take over, and no acknowledged decision is lost. The test does not
+// limit the downtime, which "make failover" measures.
 func TestLeadersAreKilled(t *testing.T) {
 	testenv.Integration(t)
 	o := options{kills: 2, how: "kill", callers: 16, pause: 300 * time.Millisecond, program: testenv.QiaoProgram(t), settings: testenv.Patient}
@@ -24,10 +24,11 @@ func TestLeadersAreKilled(t *testing.T) {
 	t.Log(r)
 }
 
-// steadyLeader is for tests in which no caller may see an error: an election may lose begins that were answered, by design.
+// steadyLeader holds the server flags for tests in which no caller may see an error. Such tests must avoid elections,
+// because by design an election may lose begins that were already acknowledged.
 var steadyLeader = slices.Concat(testenv.Patient, testenv.SteadyLeader)
 
-// All nodes are restarted under load, each when the one before is ready: no caller sees an error.
+// All nodes are restarted under load, each as soon as the previous node is ready. No caller may see an error.
 func TestRollingRestart(t *testing.T) {
 	testenv.Integration(t)
 	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: steadyLeader}
@@ -38,7 +39,7 @@ func TestRollingRestart(t *testing.T) {
 	t.Log(r)
 }
 
-// The check sees what it is for.
+// load.check must detect a phase-two request that is missing, or that contradicts the acknowledged decision.
 func TestCheckSeesWhatIsLost(t *testing.T) {
 	for _, test := range []struct {
 		want, got decision

@@ -184,8 +184,8 @@ func (f *fleet) awaitEmpty(ctx context.Context) error {
 	return nil
 }
 
-// await polls done until it returns true. If patience runs out or ctx ends first, it returns an error that starts with
-// the text missing.
+// await polls done until it returns true. If waitTimeout passes or ctx ends first, it returns an error that starts with
+// the text failure.
 func await(ctx context.Context, missing string, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

@@ -41,13 +41,13 @@ type load struct {
 
 	mu     sync.Mutex
 	wanted map[string]decision // acknowledged decision, by XID
-	// ordered holds the phase-two request that the branch received, by XID.
+	// phaseTwo holds the phase-two request that the branch received, by XID.
 	ordered map[string]decision
 	failed  map[string]int // number of failed requests, by step and by error text
 	mixed   []string       // XIDs whose branch was told both to commit and to roll back
 	// lastBegun is the time of the last successful begin.
 	lastBegun time.Time
-	// longest is the longest gap between two successful begins since the last call of pause.
+	// longestGap is the longest gap between two successful begins since the last call of takeLongestGap.
 	longest time.Duration
 }
 
@@ -64,7 +64,10 @@ const (
 func startLoad(ctx context.Context, addresses []string, callers int, timeout time.Duration) (*load, error) {
 	l := &load{
 		timeout: timeout,
-		begun:   make(chan time.Time, 1<<16), wanted: make(map[string]decision), ordered: make(map[string]decision), failed: make(map[string]int),
+		begun:   make(chan time.Time, 1<<16),
+		wanted:  make(map[string]decision),
+		ordered: make(map[string]decision),
+		failed:  make(map[string]int),
 	}
 	l.last.Store(time.Now().UnixNano())
 	c, err := client.Open(ctx, client.Config{

@@ -108,9 +108,9 @@ func runIn(ctx context.Context, o options) error {
 // report holds the measurements of a failover run.
 type report struct {
 	callers int
-	// away holds the downtime for each kill: the time until a begin that was requested after the kill succeeded.
+	// downtimes holds the downtime for each kill: the time until a begin that was requested after the kill succeeded.
 	away []time.Duration
-	// ended holds, for each kill, how long it took to stop the process.
+	// stopTimes holds, for each kill, how long it took to stop the process.
 	ended []time.Duration
 	tally tallied
 }

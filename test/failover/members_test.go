@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// One node becomes three, the lead changes, and two leave again: no caller sees an error.
+// A cluster grows from one node to three, changes its leader, and shrinks to one node again. No caller may see an
+// error.
 func TestMembersChangeUnderLoad(t *testing.T) {
 	testenv.Integration(t)
 	tally, err := changeMembers(t.Context(), options{callers: 4, program: testenv.QiaoProgram(t), settings: steadyLeader}, t.TempDir(), t.Logf)

@@ -33,7 +33,7 @@ const (
 	slowDisk
 	fullDisk // the disk is full, and the node is killed and restarted meanwhile
 	lostDisk // the node is killed, and restarts with an empty data directory
-	kinds
+	kinds    // the number of kinds
 )
 
 var kindNames = [kinds]string{
@@ -61,8 +61,11 @@ func planOf(seed uint64, nodes, strikes int) (plan []strike) {
 		for _, k := range random.Perm(int(kinds)) {
 			node := random.IntN(nodes)
 			plan = append(plan, strike{
-				kind: kind(k), node: node, other: (node + 1 + random.IntN(nodes-1)) % nodes, leader: random.IntN(2) == 0,
-				lasts: 500*time.Millisecond + time.Duration(random.Int64N(int64(3*time.Second))),
+				kind:   kind(k),
+				node:   node,
+				other:  (node + 1 + random.IntN(nodes-1)) % nodes,
+				leader: random.IntN(2) == 0,
+				lasts:  500*time.Millisecond + time.Duration(random.Int64N(int64(3*time.Second))),
 			})
 		}
 	}

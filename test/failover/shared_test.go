@@ -10,9 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Three nodes without a leader share a store. One is stopped and one killed under
-// load, and each comes back: no caller sees an error, and every branch gets the
-// order that its transaction was answered with.
+// Three nodes share a store, without a leader. Under load, one node is stopped and another is killed, and both come
+// back. No caller may see an error, and every branch must get the phase-two request that matches its transaction's
+// acknowledged decision.
 func TestNodesOnOneStoreComeAndGo(t *testing.T) {
 	testenv.Integration(t)
 	for name, store := range map[string]func(*testing.T) []string{
@@ -26,7 +26,7 @@ func TestNodesOnOneStoreComeAndGo(t *testing.T) {
 			l, err := startLoad(t.Context(), []string{nodes[0].Address(), nodes[1].Address(), nodes[2].Address()}, 16, unhurried)
 			require.NoError(t, err)
 			t.Cleanup(func() { assert.NoError(t, l.stop()) })
-			goesOn := func() { // all are in the middle of something then
+			goesOn := func() { // waits until all callers are in the middle of a transaction
 				t.Helper()
 				for range 20 {
 					_, err := l.begunAfter(t.Context(), time.Now())

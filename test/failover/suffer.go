@@ -27,7 +27,7 @@ func (f *fleet) suffer(ctx context.Context, s strike, disks string) error {
 		}
 	}
 	other := f.nodes[s.other]
-	if other == struck {
+	if other == struck { // the leader may be the node that was planned as the far end
 		other = f.nodes[s.node]
 	}
 	if err := f.strike(ctx, s.kind, struck, other, disks); err != nil {
@@ -45,7 +45,7 @@ func (f *fleet) suffer(ctx context.Context, s strike, disks string) error {
 	return nil
 }
 
-// strike injects a fault of kind k into the node struck. Only the kind unlinked uses other.
+// injectFault injects a fault of kind k into the node victim. Only the kind unlinked uses other.
 func (f *fleet) strike(ctx context.Context, k kind, struck, other *node, disks string) error {
 	var errs []error
 	note := func(err error) { errs = append(errs, err) }
@@ -148,8 +148,8 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-// fill creates a file that takes up all free space on its disk. It preallocates most of the space, and writes only the
-// last 4 MiB.
+// fillDisk creates a file that takes up all free space on its disk. It preallocates most of the space, and writes only
+// the last 4 MiB.
 func fill(path string) error {
 	file, err := os.Create(path)
 	if err != nil {

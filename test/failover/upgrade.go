@@ -99,7 +99,7 @@ func upgrade(ctx context.Context, o options, old, dir string, start func(ctx con
 		return t, err
 	}
 	for _, n := range f.nodes {
-		l.pause()
+		l.pause() // resets the measurement
 		if err := n.process.Stop(); err != nil {
 			return t, err
 		}

@@ -30,8 +30,8 @@ const (
 	firstBalance = 1_000_000
 )
 
-// bank is two databases and the processes around them. Money moves from the
-// side debit, on MariaDB, to the side credit, on SQLite, or for XA on PostgreSQL.
+// bank is the test fixture: two databases, and the processes that use them. Money moves from the debit side, on
+// MariaDB, to the credit side. The credit side is on SQLite, or on PostgreSQL for XA.
 type bank struct {
 	t           *testing.T
 	dir         string
@@ -48,8 +48,8 @@ type bank struct {
 
 	mu      sync.Mutex
 	actions map[string]func()
-	// expected are the transfers whose rows must be there (true) or must not;
-	// absent ones may have ended either way.
+	// expected records, by transfer number, whether a transfer's rows must exist. A transfer without an entry may have
+	// ended either way.
 	expected map[int64]bool
 }
 
@@ -60,7 +60,7 @@ func newBank(t *testing.T, dsn string) *bank {
 		"?_pragma=journal_mode(WAL)&_pragma=busy_timeout(60000)&_pragma=synchronous(NORMAL)")
 }
 
-// newBankFor starts a bank whose sides can do the mode.
+// newBankFor starts a bank whose two databases support the given mode.
 func newBankFor(t *testing.T, mode, dsn string) *bank {
 	t.Helper()
 	if mode == modeXA {
@@ -90,7 +90,8 @@ func openBank(t *testing.T, dsn, creditDriver, creditDSN string) *bank {
 	return b
 }
 
-// side makes a database with its accounts and describes its resource manager.
+// side creates the tables and accounts of one side, and returns the process of its resource manager, which is not
+// started yet.
 func (b *bank) side(name, driver, dsn string) *process {
 	b.t.Helper()
 	db, err := sql.Open(driver, dsn)
@@ -118,7 +119,7 @@ func (b *bank) side(name, driver, dsn string) *process {
 	})
 }
 
-// newOrder is a transfer of some money between accounts that its number selects.
+// newOrder returns a new transfer. Its number determines the amount and the accounts.
 func (b *bank) newOrder(mode string, commit bool, timeout time.Duration) order {
 	n := b.numbers.Add(1)
 	amount := n%7 + 1
@@ -129,7 +130,7 @@ func (b *bank) newOrder(mode string, commit bool, timeout time.Duration) order {
 	}
 	at := func(p *process, mode string, amount int64) leg {
 		account := n % (accounts / 2)
-		if mode != modeAT { // which must not see the rows change that a reservation changes
+		if mode != modeAT { // use separate accounts, because other modes must not change the rows that AT has locked
 			account += accounts / 2
 		}
 		return leg{"http://" + p.address, move{n, mode, account, amount}}
@@ -140,8 +141,8 @@ func (b *bank) newOrder(mode string, commit bool, timeout time.Duration) order {
 	}
 }
 
-// place gives the order to the transaction manager. When that dies over it, it
-// has told nothing.
+// place sends the order to the transaction manager, and returns the outcome. If the transaction manager dies meanwhile,
+// the outcome is unknown.
 func (b *bank) place(o order) told {
 	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
 	defer cancel()
@@ -159,14 +160,14 @@ func (b *bank) place(o order) told {
 	return answer
 }
 
-// expect notes how a transfer must have ended.
+// expect records the outcome that a transfer must have, for audit to check.
 func (b *bank) expect(o order, outcome string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.expected[o.Number] = outcome == committed
 }
 
-// status asks the coordinator, through the transaction manager.
+// status asks the coordinator for the status of transaction x, through the transaction manager.
 func (b *bank) status(x string) string {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
@@ -176,13 +177,13 @@ func (b *bank) status(x string) string {
 	return status
 }
 
-// statuses are the last ones that an outcome may have.
+// statuses maps each outcome to the final statuses that are consistent with it.
 var statuses = map[string][]string{
 	committed:  {protocol.StatusCommitted.String()},
 	rolledBack: {protocol.StatusRollbacked.String(), protocol.StatusTimeoutRollbacked.String()},
 }
 
-// settle waits until nothing is left of any transaction, and then audits.
+// settle waits until all transactions have ended and left nothing behind, and then calls audit.
 func (b *bank) settle(t *testing.T) {
 	t.Helper()
 	deadline := time.Now().Add(patience)
@@ -197,7 +198,8 @@ func (b *bank) settle(t *testing.T) {
 	b.audit(t)
 }
 
-// leftovers says what finished transactions would not have left.
+// leftovers describes the remains of unfinished transactions, such as locks and prepared branches. It returns "" if
+// there are none.
 func (b *bank) leftovers() string {
 	ctx, cancel := context.WithTimeout(b.t.Context(), 10*time.Second)
 	defer cancel()
@@ -252,7 +254,7 @@ func (b *bank) inDoubt(ctx context.Context, side string) (n int, err error) {
 	return n, err
 }
 
-// audit compares both databases with each other and with what was told.
+// audit compares the two databases with each other, and with the outcomes that the callers received.
 func (b *bank) audit(t *testing.T) {
 	t.Helper()
 	debits := b.ledger(t, "debit")
@@ -269,7 +271,8 @@ func (b *bank) audit(t *testing.T) {
 	}
 }
 
-// ledger reads the transfers of one side, and wants its accounts to agree.
+// ledger returns the amounts of one side's transfers, by transfer number. It also checks that the side's balances match
+// these transfers.
 func (b *bank) ledger(t *testing.T, side string) map[int64]int64 {
 	t.Helper()
 	db := b.books[side]

@@ -11,28 +11,28 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// strike is one way to break a transfer by the death of one side's server.
+// strike describes a test case in which one side's database server is killed during a transfer.
 type strike struct {
 	name   string
 	mode   string
 	commit bool
-	// victim reaches the step for the nth time when the server dies.
+	// The server is killed when the process victim reaches step for the nth time.
 	victim func(*bank) *process
 	step   string
 	nth    int
 	want   string
-	// twin: another strike meets the same code, and the short form leaves this one out.
+	// redundant is true if another strike exercises the same code. The short form of the test then skips this strike.
 	twin bool
 }
 
-// The servers under XA.
+// These are the database servers on which XA is tested.
 const (
 	onMariaDB    = "MariaDB"
 	onPostgreSQL = "PostgreSQL"
 )
 
-// TestKillTheDatabase kills the server of the debit side under a transfer; the
-// resource manager lives on, and the server comes back after the answer.
+// TestKillTheDatabase kills the debit side's database server during a transfer. The resource manager keeps running, and
+// the server is restarted after the caller has its reply.
 func TestKillTheDatabase(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -54,9 +54,8 @@ func TestKillTheDatabase(t *testing.T) {
 	})
 }
 
-// TestKillThePreparedDatabase is the same under XA, where what was prepared is
-// there again when the server has come back; and for the server of the credit
-// side, PostgreSQL, too.
+// TestKillThePreparedDatabase is like TestKillTheDatabase, but under XA, where prepared branches must survive the
+// restart. It also kills the credit side's server, which is PostgreSQL.
 func TestKillThePreparedDatabase(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -67,8 +66,8 @@ func TestKillThePreparedDatabase(t *testing.T) {
 	strikeAll(t, b, postgres, strikesUnderXA(onPostgreSQL, creditOf))
 }
 
-// strikesUnderXA has those twice that meet the server's own way of keeping what is
-// prepared; of the others the short form has each on one server.
+// strikesUnderXA returns the strikes for one server. In the short form, the strikes that depend on how a server stores
+// prepared branches run on both servers. The other strikes run on at most one server.
 func strikesUnderXA(server string, side func(*bank) *process) []strike {
 	maria := server == onMariaDB
 	postgres := server == onPostgreSQL
@@ -92,7 +91,7 @@ func strikeAll(t *testing.T, b *bank, server *testenv.Server, strikes []strike) 
 			continue
 		}
 		ok := t.Run(test.name, func(t *testing.T) {
-			// A server that starts twice within a second seems to be the same.
+			// Wait for some uptime, because two starts of a server within one second cannot be told apart.
 			require.Eventually(t, func() bool {
 				var name string
 				var uptime int
@@ -116,7 +115,7 @@ func strikeAll(t *testing.T, b *bank, server *testenv.Server, strikes []strike) 
 			b.verify(t, o, answer, test.want)
 		})
 		if !ok {
-			return // what follows would fail for this reason
+			return // the later cases would fail for the same reason
 		}
 	}
 }

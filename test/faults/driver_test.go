@@ -27,7 +27,7 @@ func (c steppingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return steppingConn{modern, c.steps}, nil
 }
 
-// modernConn is what the drivers of both databases have.
+// modernConn lists the interfaces that the drivers of both databases implement.
 type modernConn interface {
 	driver.Conn
 	driver.ConnBeginTx
@@ -54,8 +54,7 @@ func (c steppingConn) ExecContext(ctx context.Context, query string, args []driv
 	return result, err
 }
 
-// isCommit tells the texts that end a local transaction; under XA there is one in
-// each phase.
+// isCommit reports whether a statement ends a local transaction. Under XA, each phase has such a statement.
 func isCommit(query string) bool {
 	for _, text := range []string{
 		"XA PREPARE ", "XA COMMIT ", "XA ROLLBACK ", "SAVEPOINT qiao; ", "COMMIT PREPARED ", "ROLLBACK PREPARED ",

@@ -68,8 +68,9 @@ func connectShop(t *testing.T, addresses ...string) *client.Client {
 	return c
 }
 
-// testGone loses a process that holds a counter, while another of its application lives and retries a credit. before,
-// if not nil, is something that the transaction must survive.
+// testGone kills or stops a process whose transaction holds the lock on a counter. Meanwhile, another process of the
+// same application keeps retrying a credit. before, if not nil, causes a disruption that the transaction must survive
+// first.
 func testGone(t *testing.T, address string, how syscall.Signal, before func()) {
 	ctx, dsn := t.Context(), testenv.MariaDB(t)
 	plain, err := sql.Open("mysql", dsn)
@@ -91,7 +92,7 @@ func testGone(t *testing.T, address string, how syscall.Signal, before func()) {
 	require.NoError(t, err)
 	if before != nil {
 		before()
-		time.Sleep(pastLease) // in which nothing may happen
+		time.Sleep(pastLease) // the transaction must stay open during this time
 	}
 	status, err := c.TM().Status(ctx, x)
 	require.NoError(t, err)
@@ -99,7 +100,7 @@ func testGone(t *testing.T, address string, how syscall.Signal, before func()) {
 
 	p.signal(how)
 	lost := time.Now()
-	soon, cancel := context.WithTimeout(ctx, 14*time.Second) // sooner than any other time-out of the server
+	soon, cancel := context.WithTimeout(ctx, 14*time.Second) // shorter than any other timeout of the server
 	defer cancel()
 	require.NoError(t, c.TM().Run(soon, tm.Options{Retries: 100}, func(ctx context.Context) error {
 		_, err := db.ExecContext(ctx, "UPDATE stock SET n = n + 100 WHERE id = 1")
@@ -174,7 +175,7 @@ func TestNotGoneWhileClosingOrAfterBegin(t *testing.T) {
 	closed := make(chan error, 1)
 	require.NoError(t, c.TM().Run(ctx, noTimeout, func(context.Context) error {
 		go func() { closed <- c.Close(ctx) }()
-		time.Sleep(pastLease) // in which nothing may happen
+		time.Sleep(pastLease) // the transaction must stay open during this time
 		return nil
 	}))
 	require.NoError(t, <-closed)

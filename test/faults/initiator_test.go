@@ -32,20 +32,20 @@ type order struct {
 	Legs    []leg
 }
 
-// leg is what a transfer does in one bank.
+// leg is the part of a transfer that runs on one side of the bank.
 type leg struct {
 	URL  string
 	Move move
 }
 
-// What a transaction manager is told of its transaction.
+// These are the outcomes that a transaction manager can report.
 const (
 	committed  = "committed"
 	rolledBack = "rolled back"
 	unknown    = "unknown"
 )
 
-// told is how the transfer ended for who ordered it.
+// transferResult is the outcome of a transfer, as reported to its caller.
 type told struct {
 	XID     string
 	Outcome string
@@ -97,7 +97,7 @@ func (i *initiator) transfer(ctx context.Context, o order) (told, error) {
 	return t, nil
 }
 
-// outcomeOf says what an application may conclude from the error of Run.
+// outcomeOf returns the outcome that an application may conclude from the error of Run.
 func outcomeOf(err error) string {
 	switch {
 	case err == nil:

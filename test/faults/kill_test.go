@@ -20,29 +20,29 @@ import (
 )
 
 const (
-	// ample is a time-out that no transaction of these tests reaches.
+	// ample is a timeout that no transaction of these tests reaches.
 	ample = 10 * time.Minute
-	// orphaned is the time-out of a transaction that nobody will decide.
+	// orphaned is the timeout of a transaction that its initiator will never decide.
 	orphaned = 3 * time.Second
 )
 
-// kill is one way to break a transfer: kill -9 who, at which step.
+// kill describes a test case in which one process gets kill -9 at one step of a transfer.
 type kill struct {
 	name string
-	// moment is alike for steps at which the same is durable: who has to get over the death
-	// finds no difference.
+	// moment names the durable state at the step. Kills with the same moment look the same to the process that must
+	// recover.
 	moment string
-	// undecided: the victim dies before the decision, whatever it would have been.
+	// undecided is true if the victim dies before the decision, so that the intended decision does not matter.
 	undecided bool
-	// ofMode: each mode has a way of its own to get over it.
+	// modeSpecific is true if each mode recovers from this kill in a different way.
 	ofMode bool
 	// victim is the process that dies and is started again.
 	victim func(*bank) *process
-	// arm has die called at the step.
+	// arm arranges for die to be called at the step.
 	arm func(b *bank, die func())
-	// timeout of the transaction.
+	// timeout is the timeout of the transaction.
 	timeout time.Duration
-	// want is the outcome; "" stands for what was asked for.
+	// want is the expected outcome. "" means the outcome that the caller requested.
 	want string
 }
 
@@ -51,7 +51,7 @@ func tmOf(b *bank) *process          { return b.tm }
 func debitOf(b *bank) *process       { return b.debit }
 func creditOf(b *bank) *process      { return b.credit }
 
-// attempt is a kill in a transfer of a mode that is to end in one way.
+// attempt combines a kill with the mode of the transfer, and with the decision that its caller requests.
 type attempt struct {
 	kill
 	mode   string
@@ -71,8 +71,8 @@ func attempts() (all []attempt) {
 	return all
 }
 
-// sharpest keeps one of the attempts that differ in nothing that matters to who has to
-// get over them. Modes, sides and decisions take turns in them.
+// representatives keeps one attempt from each class of attempts that need the same recovery. The choice rotates through
+// the modes, sides and decisions.
 func sharpest(all []attempt) (kept []attempt) {
 	alike := map[string][]attempt{}
 	var kinds []string
@@ -95,9 +95,8 @@ func sharpest(all []attempt) (kept []attempt) {
 	return kept
 }
 
-// TestKillAtEveryStep kills each process at each step of a transaction, one
-// after the other on a bank that goes on. The long form does so in every mode with
-// both decisions.
+// TestKillAtEveryStep kills each process at each step of a transaction. The kills run one after another on the same
+// bank. The long form covers every mode with both decisions.
 func TestKillAtEveryStep(t *testing.T) {
 	testenv.Integration(t)
 	all := sharpest(attempts())
@@ -119,7 +118,7 @@ func TestKillAtEveryStep(t *testing.T) {
 						name += fmt.Sprintf(" again %d", round)
 					}
 					if !t.Run(name, func(t *testing.T) { b.survive(t, a) }) {
-						return // what follows would fail for this reason
+						return // the later cases would fail for the same reason
 					}
 				}
 			}
@@ -127,12 +126,12 @@ func TestKillAtEveryStep(t *testing.T) {
 	}
 }
 
-// survive runs one transfer over a kill.
+// survive runs one transfer during which the victim is killed and restarted, and checks the outcome.
 func (b *bank) survive(t *testing.T, k attempt) {
 	victim := k.victim(b)
 	if victim == b.coordinator && !k.commit {
-		// On a busy machine it is away for longer than it is asked for a rollback: the time-out
-		// brings that about then.
+		// On a busy machine, the coordinator may be down for longer than the client keeps requesting the rollback. The
+		// transaction's timeout must then cause the rollback.
 		k.timeout = min(k.timeout, time.Minute)
 	}
 	died := make(chan struct{})
@@ -148,13 +147,14 @@ func (b *bank) survive(t *testing.T, k attempt) {
 
 	want := cmp.Or(k.want, asked(k.commit))
 	status := b.status(cmp.Or(answer.XID, b.relay.LastBegun()))
-	// A slow machine may need longer than the time-out for the whole transfer. The coordinator may notice that first, or the client.
+	// On a slow machine, the transfer may exceed its timeout. Either the coordinator or the client may notice that
+	// first.
 	timedOut := status == protocol.StatusTimeoutRollbacked.String() || strings.Contains(answer.Error, tm.ErrTimedOut.Error())
 	if k.timeout < ample && timedOut {
 		want = rolledBack
 	}
 	if k.undecided && victim == b.coordinator && status == protocol.StatusFinished.String() {
-		// The begin was lost, as a transaction without branches may be.
+		// The begin was lost, which is allowed for a transaction without branches.
 		require.Equal(t, rolledBack, answer.Outcome, "what was told, with %q", answer.Error)
 		b.expect(o, rolledBack)
 		b.audit(t)
@@ -166,8 +166,8 @@ func (b *bank) survive(t *testing.T, k attempt) {
 	}
 }
 
-// placeUntil begins the transfer in which the victim dies. On a busy machine the transaction may
-// time out before it comes to that: another one then has twice the time.
+// placeUntil begins the transfer during which the victim dies. On a busy machine, the transaction may time out before
+// it reaches the step. placeUntil then tries a new transfer with twice the timeout.
 func (b *bank) placeUntil(t *testing.T, k *attempt, died <-chan struct{}) (order, <-chan told) {
 	t.Helper()
 	for ; ; k.timeout *= 2 {
@@ -178,8 +178,8 @@ func (b *bank) placeUntil(t *testing.T, k *attempt, died <-chan struct{}) (order
 		case <-died:
 			return o, answered
 		case answer := <-answered:
-			// Steps of a transaction that may time out come before its answer; others may come
-			// after it, and so may the death itself.
+			// If the transaction can time out, its step comes before its reply, so an armed step means that it timed
+			// out first. In other cases, the step and the kill may still follow the reply.
 			if k.timeout < ample && answer.Outcome == rolledBack && b.disarm() {
 				k.arm(b, k.die)
 				continue
@@ -197,7 +197,7 @@ func (b *bank) placeUntil(t *testing.T, k *attempt, died <-chan struct{}) (order
 	}
 }
 
-// disarm takes back what waits for a step, and reports whether something did.
+// disarm cancels all actions that wait for a step, and reports whether there were any.
 func (b *bank) disarm() bool {
 	b.mu.Lock()
 	armed := len(b.actions) > 0
@@ -206,7 +206,7 @@ func (b *bank) disarm() bool {
 	return b.relay.Clear() || armed
 }
 
-// asked is the outcome that is asked for.
+// requestedOutcome returns the outcome that the caller requests.
 func asked(commit bool) string {
 	if commit {
 		return committed
@@ -214,8 +214,7 @@ func asked(commit bool) string {
 	return rolledBack
 }
 
-// verify wants the transfer to have ended so: in the databases and for the
-// coordinator.
+// verify checks that the transfer has the outcome want, in the databases and at the coordinator.
 func (b *bank) verify(t *testing.T, o order, answer told, want string) {
 	t.Helper()
 	x := cmp.Or(answer.XID, b.relay.LastBegun())
@@ -243,7 +242,8 @@ func kills(mode string, commit bool) []kill {
 	return all
 }
 
-// killWithReservation kills a process when the debit side has its turn at a row, which is stored nowhere.
+// killWithReservation returns a kill at the moment when the debit side has reserved a row. Reservations are not stored
+// anywhere.
 func killWithReservation(name string, victim func(*bank) *process, want string) kill {
 	name += " " + afterReserve
 	return kill{
@@ -278,8 +278,9 @@ func killsOfTM(commit bool) []kill {
 	}
 }
 
-// moments of a resource manager, by what is durable: the branch at the coordinator, then its
-// changes in the database, the order, and what the order wanted.
+// moments maps the steps of a resource manager to the durable state at that step. The branch is first registered at the
+// coordinator, and its changes are then committed in the database. Next, the phase-two request arrives, and finally it
+// is carried out.
 var moments = map[string]string{
 	beforeRegister: "RM has nothing", afterRegister: "RM has a branch", beforeLocalCommit: "RM has a branch", afterLocalCommit: "RM has its changes",
 	orderReceived: "RM has an order", orderDone: "RM has obeyed",
@@ -301,10 +302,10 @@ func killsOfRM(name string, victim func(*bank) *process, mode string, commit boo
 		at(orderDone, 1, ""),
 	}
 	if mode == modeCall && commit {
-		return steps[:4] // it has no phase two
+		return steps[:4] // a committed call has no phase two
 	}
 	if mode == modeAT && commit {
-		return steps // its phase two is one statement
+		return steps // the phase two of an AT commit is a single statement
 	}
 	for _, step := range []struct{ name, like string }{{beforeLocalCommit, orderReceived}, {afterLocalCommit, orderDone}} {
 		k := at(step.name, 2, "")
@@ -315,9 +316,12 @@ func killsOfRM(name string, victim func(*bank) *process, mode string, commit boo
 	return steps
 }
 
-// killsOfCoordinator kills it when a request reaches it (nothing is durable
-// then), just after that (a race), when the answer leaves it (what it tells is
-// durable, but for a begin), and just after that.
+// killsOfCoordinator returns the kills of the coordinator, at these points of each request:
+//
+//   - when the request reaches it, so that nothing is durable yet
+//   - just after that, which races with the write
+//   - when the reply leaves it, so that the result is durable, except for a begin
+//   - just after that
 func killsOfCoordinator(mode string, commit bool) []kill {
 	messages := []protocol.TypeCode{
 		protocol.TypeGlobalBegin, protocol.TypeGlobalBeginResult,
@@ -338,7 +342,7 @@ func killsOfCoordinator(mode string, commit bool) []kill {
 		for _, fate := range []relay.Fate{relay.Lost, relay.Delivered} {
 			timeout := ample
 			if m == protocol.TypeGlobalBeginResult || fate == relay.Delivered && m == protocol.TypeGlobalBegin {
-				timeout = 4 * orphaned // the client begins again, and nobody knows of the first
+				timeout = 4 * orphaned // the client begins again, so the first transaction has no initiator
 			}
 			name := fmt.Sprintf("coordinator %s %v", map[relay.Fate]string{relay.Lost: "before", relay.Delivered: "just after"}[fate], m)
 			steps = append(steps, kill{

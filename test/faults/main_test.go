@@ -12,14 +12,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
 )
 
-// long asks for the long form (make faults): every step many times, a
-// coordinator that is stopped for a minute.
+// long selects the long form (make faults). It repeats every kill many times, and stops the coordinator for a minute.
 var long = flag.Bool("long", false, "run the long form")
 
-// rounds is for who has no hours, on a busy machine.
+// rounds can shorten the long form, which may take hours on a busy machine.
 var rounds = flag.Int("rounds", 20, "how often the long form kills at every step")
 
-// TestMain lets the test binary be the processes of the bank.
+// TestMain runs the tests or, in a child process, one of the bank's roles.
 func TestMain(m *testing.M) {
 	if role := os.Getenv(roleVariable); role != "" {
 		if err := playRole(context.Background(), role); err != nil {
@@ -28,7 +27,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	// The tests wait most of the time: for time-outs, for processes to come back.
+	// Run many tests in parallel, because they mostly wait for timeouts and for processes to restart.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

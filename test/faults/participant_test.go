@@ -22,8 +22,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// Steps of a resource manager. The local commit of phase two, where it has one,
-// is the second that the process reaches.
+// These are the steps of a resource manager. If phase two has a local commit, it is the second local commit that the
+// process reaches.
 const (
 	beforeQueueing    = "before a restarted statement queues"
 	afterReserve      = "after the rows are reserved"
@@ -41,7 +41,7 @@ const (
 	modeTCC  = "TCC"
 	modeXA   = "XA"
 	modeCall = "saga annotation" // a call with a compensation
-	// modeMixed has another mode on each side.
+	// modeMixed uses a different mode on each side.
 	modeMixed = "mixed"
 )
 
@@ -53,9 +53,8 @@ type move struct {
 	Amount   int64
 }
 
-// participant is a resource manager's process: one database, reached through AT,
-// through a TCC action and through a call with a compensation, both with the fence,
-// and through XA where the database can.
+// participant is the process of a resource manager, with one database. It changes the database through AT, a TCC
+// action, a call with a compensation, or XA if the database supports that. The TCC action and the call use the fence.
 type participant struct {
 	at, xa *sql.DB
 	tcc    *tcc.Handle[move]
@@ -92,7 +91,7 @@ func newParticipant(ctx context.Context, c rm.Coordinator, cfg roleConfig, steps
 		p.xa = sql.OpenDB(prepared)
 		p.xa.SetMaxOpenConns(16)
 	}
-	if cfg.Driver == "pgx" { // the statements of the other modes are MySQL's and SQLite's
+	if cfg.Driver == "pgx" { // XA only, because the other modes' statements are written for MySQL and SQLite
 		return qiaohttp.Middleware(answering(p.move), qiaohttp.Config{}), nil
 	}
 	plain := sql.OpenDB(inner)
@@ -126,8 +125,7 @@ func (p *participant) move(ctx context.Context, m move) (struct{}, error) {
 	return struct{}{}, moveRows(ctx, pool, m)
 }
 
-// moveRows changes two tables in one local transaction, which AT takes back, and
-// XA keeps prepared.
+// moveRows changes two tables in one local transaction. AT can undo that transaction later, and XA keeps it prepared.
 func moveRows(ctx context.Context, pool *sql.DB, m move) error {
 	tx, err := pool.BeginTx(ctx, nil)
 	if err != nil {
@@ -143,11 +141,11 @@ func moveRows(ctx context.Context, pool *sql.DB, m move) error {
 	return tx.Commit()
 }
 
-// callPrefix begins the names of calls with a compensation, whose records in the
-// fence table stay while the call stands.
+// callPrefix is the prefix of the names of calls with a compensation. Their records stay in the fence table unless the
+// call is compensated.
 const callPrefix = "book-"
 
-// booking is the same change at once, with what takes it back.
+// booking returns an action that makes the change of moveRows immediately, with a compensation that undoes it.
 func booking(name string, records *fence.Fence) compensation.Action[move, struct{}] {
 	return fence.GuardCall(records, fence.Call[move, struct{}]{
 		Name: name,
@@ -166,7 +164,8 @@ func booking(name string, records *fence.Fence) compensation.Action[move, struct
 	})
 }
 
-// reservation is the same change in two steps: pending, then final.
+// reservation returns a TCC action that makes the change of moveRows in two steps. Try marks the amount as pending, and
+// Confirm books it.
 func reservation(name string, records *fence.Fence) tcc.Action[move] {
 	return fence.Guard(records, fence.Action[move]{
 		Name: name,
@@ -190,8 +189,8 @@ func execute(ctx context.Context, tx *sql.Tx, query string, args ...any) error {
 	return err
 }
 
-// steppingCoordinator reports the steps around a reservation and a registration, and those around
-// the orders of the resources that are registered through it.
+// steppingCoordinator reports the steps before and after each reservation and registration. For the resources that are
+// registered through it, it also reports the steps around each phase-two request.
 type steppingCoordinator struct {
 	rm.Coordinator
 	steps  *failpoints
@@ -255,7 +254,7 @@ func (r steppingResource) step(ctx context.Context, b rm.Branch, obey func(conte
 	return status, nil
 }
 
-// sqliteConnector is the connector that the driver lacks.
+// sqliteConnector is a driver.Connector for SQLite, whose driver does not provide one.
 type sqliteConnector struct{ dsn string }
 
 func (c sqliteConnector) Connect(context.Context) (driver.Conn, error) { return c.Driver().Open(c.dsn) }

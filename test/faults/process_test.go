@@ -22,29 +22,29 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// answerTimeout is how long the coordinator waits for the answer to an order.
+// answerTimeout is how long the coordinator waits for the response to a phase-two request.
 const answerTimeout = 5 * time.Second
 
-// patience bounds every wait for something that must happen.
+// patience is the timeout of every wait for an expected event.
 const patience = 3 * time.Minute
 
 // process is one program of the bank, which may be killed and started again.
 type process struct {
 	t       *testing.T
 	name    string
-	address string // host:port of its HTTP
-	log     string // path of its log, over all its lives
+	address string // host:port of its HTTP server
+	log     string // path of its log, which is kept across restarts
 	command func() *exec.Cmd
-	config  roleConfig // of a child, for its next life
-	// ready learns the address where it is new in each life; nil otherwise.
+	config  roleConfig // used at the next start, if the process is a child
+	// ready discovers the address of a process that gets a new address at each start. It is nil for other processes.
 	ready func() bool
 
 	mu     sync.Mutex
 	cmd    *exec.Cmd
-	exited chan struct{} // closed when this life has ended
+	exited chan struct{} // closed when the current process has exited
 }
 
-// start runs the program and returns when it answers.
+// start starts the program, and returns when it responds to requests.
 func (p *process) start() {
 	p.t.Helper()
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -113,7 +113,8 @@ func (p *process) signal(s syscall.Signal) {
 	require.NoError(p.t, p.cmd.Process.Signal(s))
 }
 
-// finish kills the process for good and looks through its log.
+// finish kills the process at the end of the test. It checks the log for data races, and prints the end of the log if
+// the test has failed.
 func (p *process) finish() {
 	p.kill()
 	text, err := os.ReadFile(p.log)
@@ -129,7 +130,7 @@ func (p *process) finish() {
 	}
 }
 
-// child describes a process that is this test binary in a role.
+// child returns a process that runs this test binary in the given role. It does not start the process.
 func child(t *testing.T, dir, role string, cfg roleConfig) *process {
 	t.Helper()
 	cfg.Listen = testenv.FreeAddress(t)
@@ -148,8 +149,9 @@ func child(t *testing.T, dir, role string, cfg roleConfig) *process {
 // binaryDir is where this process builds the coordinator.
 var binaryDir = filepath.Join(os.TempDir(), fmt.Sprintf("qiao-faults-%d", os.Getpid()))
 
-// binary is the coordinator that all tests share, or a new one, with the race detector if
-// this test binary has it. (In-process coordinators of other tests have it, too.)
+// binary returns the path of the coordinator's program. It uses the binary that all tests share, or builds a new
+// binary. A new binary has the race detector if this test binary has it, as the in-process coordinators of other tests
+// do.
 var binary = sync.OnceValues(func() (string, error) {
 	if program := os.Getenv(testenv.QiaoVariable); program != "" && !*long {
 		return program, nil
@@ -163,8 +165,8 @@ var binary = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// coordinator describes the coordinator's process behind r. Its times are short
-// enough for a test, and its port is a new one in each life.
+// coordinator returns the coordinator's process, which clients reach through the relay r. Its timeouts are short enough
+// for a test, and it gets a new port at each start.
 func coordinator(t *testing.T, dir string, r *relay.Relay) *process {
 	t.Helper()
 	path, err := binary()
@@ -191,8 +193,8 @@ func coordinator(t *testing.T, dir string, r *relay.Relay) *process {
 	return p
 }
 
-// arm has action called in this process when p reaches the step for the nth
-// time from now; p waits there meanwhile.
+// arm arranges for the test process to call action when p reaches the step for the nth time from now. p is blocked at
+// that step until action returns.
 func (b *bank) arm(p *process, step string, nth int, action func()) {
 	b.t.Helper()
 	b.mu.Lock()
@@ -204,7 +206,8 @@ func (b *bank) arm(p *process, step string, nth int, action func()) {
 	require.NoError(b.t, err)
 }
 
-// reports takes what armed processes report.
+// reports handles the HTTP request with which a process reports that it has reached an armed step. It runs the step's
+// action.
 func (b *bank) reports(w http.ResponseWriter, r *http.Request) {
 	key := r.FormValue("process") + ": " + r.FormValue("step")
 	b.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// TestKillWhileAWriterQueues has one transfer hold an account, and kills a process when the statement of a second has
-// rolled back and waits for its turn.
+// TestKillWhileAWriterQueues lets one transfer hold the lock on an account. It kills a process while the statement of a
+// second transfer has been rolled back, and waits in the lock queue.
 func TestKillWhileAWriterQueues(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -33,7 +33,7 @@ func TestKillWhileAWriterQueues(t *testing.T) {
 	} {
 		for _, commit := range []bool{true, false} {
 			if !t.Run(test.name+", the holder to be "+asked(commit), func(t *testing.T) { b.contend(t, commit, test.victim, test.want) }) {
-				return // what follows would fail for this reason
+				return // the later cases would fail for the same reason
 			}
 		}
 	}
@@ -76,7 +76,8 @@ func (b *bank) contend(t *testing.T, commit bool, victim *process, want string) 
 	first, second := <-holderEnds, <-waiterEnds
 	b.settle(t)
 	b.verify(t, holder, first, asked(commit))
-	// The audit has compared the books with this. The coordinator may have lost the begin, and so have no status.
+	// The audit has already compared the databases with the second outcome. Its status cannot be checked, because the
+	// coordinator may have lost the begin.
 	require.NotEqual(t, unknown, second.Outcome, second.Error)
 	require.Equal(t, cmp.Or(want, second.Outcome), second.Outcome, second.Error)
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// How a child process learns what it is.
+// These environment variables give a child process its role and its configuration.
 const (
 	roleVariable   = "QIAO_FAULTS_ROLE"
 	configVariable = "QIAO_FAULTS_CONFIG"
@@ -27,21 +27,21 @@ const (
 	roleRM = "rm"
 )
 
-// roleConfig describes a child process; it travels as JSON in its environment.
+// roleConfig configures a child process. It is passed as JSON in the environment.
 type roleConfig struct {
-	// Name tells the processes of a bank apart.
+	// Name identifies the process within its bank.
 	Name string
 	// Listen is the process's own host:port, Coordinator the coordinator's.
 	Listen, Coordinator string
-	// Reports is the URL that is told of steps reached.
+	// Reports is the URL to which the process reports the armed steps that it reaches.
 	Reports string
 	// Driver and DSN are a resource manager's database.
 	Driver, DSN string
-	// Silent makes a resource manager keep orders for the TCC action for ever.
+	// Silent makes a resource manager never respond to phase-two requests for the TCC action.
 	Silent bool
 }
 
-// playRole is the whole life of a child process: it ends only by a signal.
+// playRole is the main function of a child process. It runs until a signal ends the process.
 func playRole(ctx context.Context, role string) error {
 	var cfg roleConfig
 	if err := json.Unmarshal([]byte(os.Getenv(configVariable)), &cfg); err != nil {
@@ -86,7 +86,7 @@ type failpoints struct {
 	process, reports string
 
 	mu sync.Mutex
-	// armed counts how often a step must still be reached.
+	// armed maps a step to the number of times that it must still be reached before it is reported.
 	armed map[string]int
 }
 
@@ -103,8 +103,8 @@ func (f *failpoints) arm(_ context.Context, a arming) (struct{}, error) {
 	return struct{}{}, nil
 }
 
-// reach tells the parent, if it wants to know, that the step is reached, and
-// waits until the parent has acted: usually for ever, by kill -9.
+// reach reports an armed step to the parent process, and waits until the parent has acted. It usually never returns,
+// because the parent kills this process.
 func (f *failpoints) reach(step string) {
 	f.mu.Lock()
 	wanted := f.armed[step] == 1
@@ -124,8 +124,8 @@ func (f *failpoints) reach(step string) {
 	resp.Body.Close()
 }
 
-// answering makes an HTTP handler of a function on JSON. An error is status 500
-// with its text.
+// jsonHandler turns a function into an HTTP handler with a JSON request and reply. An error becomes status 500, with
+// the error's text as the body.
 func answering[Q, A any](do func(context.Context, Q) (A, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var question Q
@@ -142,7 +142,7 @@ func answering[Q, A any](do func(context.Context, Q) (A, error)) http.Handler {
 	})
 }
 
-// ask calls such a handler.
+// postJSON calls a handler that jsonHandler has made, and decodes its reply.
 func ask[A any](ctx context.Context, web *http.Client, url string, question any) (answer A, err error) {
 	body, err := json.Marshal(question)
 	if err != nil {
@@ -167,6 +167,6 @@ func ask[A any](ctx context.Context, web *http.Client, url string, question any)
 	return answer, json.Unmarshal(text, &answer)
 }
 
-// oneShot is a transport without connections kept: one that a killed process
-// held must not fail the next request.
+// oneShot returns a transport that does not reuse connections. A connection to a killed process would otherwise fail
+// the next request.
 func oneShot() *http.Transport { return &http.Transport{DisableKeepAlives: true} }

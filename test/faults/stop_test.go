@@ -15,18 +15,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// TestStoppedCoordinator stops the coordinator without killing it, longer than
-// some transactions may last, while transfers go on being asked for.
+// TestStoppedCoordinator suspends the coordinator with SIGSTOP for longer than the timeout of some transactions.
+// Meanwhile, callers keep requesting transfers.
 func TestStoppedCoordinator(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	pause, timeout := 6*time.Second, 5*time.Second
 	if *long {
-		pause = time.Minute // longer than the clients wait for an answer, and than they keep a silent connection
+		pause = time.Minute // longer than clients wait for a reply, and longer than they keep a silent connection
 	}
 	b := newBank(t, testenv.MariaDB(t))
 	var enough atomic.Bool
-	var answered, done atomic.Int64 // transfers that ended, and that were committed
+	var answered, done atomic.Int64 // the numbers of ended transfers and of committed transfers
 	var customers sync.WaitGroup
 	for i := range 8 {
 		customers.Go(func() {
@@ -51,7 +51,7 @@ func TestStoppedCoordinator(t *testing.T) {
 
 	b.coordinator.signal(syscall.SIGSTOP)
 	before := answered.Load()
-	<-time.After(pause) // in which nothing may happen
+	<-time.After(pause) // transfers must not make progress during this time
 	require.Less(t, answered.Load()-before, int64(100), "transfers went on without a coordinator")
 	b.coordinator.signal(syscall.SIGCONT)
 	awaitMore(100)
@@ -61,14 +61,14 @@ func TestStoppedCoordinator(t *testing.T) {
 	b.settle(t)
 }
 
-// TestSilentResource has one resource accept orders and never answer them. What
-// else is under way, in the same process too, ends while those who wait for it do not.
+// TestSilentResource makes one resource accept phase-two requests without ever responding. The transactions that depend
+// on that resource wait. All other transactions must finish, even if they use the same process.
 func TestSilentResource(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	waiting, others := 60, 20
 	if *long {
-		waiting, others = 3000, 100 // more than the coordinator's orders in flight
+		waiting, others = 3000, 100 // more than the coordinator's limit on phase-two requests in flight
 	}
 	b := newBank(t, testenv.MariaDB(t))
 	quiet := b.medianTransfer(others)
@@ -77,13 +77,13 @@ func TestSilentResource(t *testing.T) {
 	b.credit.config.Silent = true
 	b.credit.start()
 	var customers sync.WaitGroup
-	var confirmed atomic.Int64 // while the resource was silent, and sooner than the coordinator gives it up
+	var confirmed atomic.Int64 // transfers that ended while the resource was silent, and before answerTimeout
 	var speaks atomic.Bool
 	defer customers.Wait()
 	for range waiting {
 		customers.Go(func() {
-			// SQLite may let one of many writers wait for longer than it likes to: its
-			// transfer is rolled back, and ordered again.
+			// With many writers, SQLite may keep a writer waiting beyond its timeout. That transfer is rolled back, and
+			// is placed again.
 			answer := b.place(b.newOrder(modeTCC, true, ample))
 			for answer.Outcome == rolledBack {
 				answer = b.place(b.newOrder(modeTCC, true, ample))
@@ -108,7 +108,7 @@ func TestSilentResource(t *testing.T) {
 	b.settle(t)
 }
 
-// medianTransfer makes n transfers under AT, one after the other.
+// medianTransfer runs n transfers under AT, one after another, and returns their median duration.
 func (b *bank) medianTransfer(n int) time.Duration {
 	b.t.Helper()
 	var took []time.Duration

@@ -84,8 +84,9 @@ func (c *checker) index() bool {
 
 func (c *checker) step(w writer) *Step { return &c.transaction(w.transaction).Steps[w.step] }
 
-// decide determines which transactions took effect, and reports those whose appends contradict the outcome that the
-// client received. If the client received no outcome, the final lists show whether the transaction committed.
+// checkOutcomes determines which transactions took effect. It reports each transaction whose appends contradict the
+// outcome that its client received. If the client received no outcome, the final lists show whether the transaction
+// committed.
 func (c *checker) decide() {
 	c.committed = make([]bool, len(c.history.Transactions))
 	for i, t := range c.history.Transactions {
@@ -176,13 +177,16 @@ func (c *checker) reads() {
 func (c *checker) read(reader writer, s Step) {
 	t := c.transaction(reader.transaction)
 	list := c.history.Lists[s.Row]
-	seen := 0
+	seen := 0 // length of the common prefix of the read result and the final list
 	for seen < len(s.Read) && seen < len(list) && s.Read[seen] == list[seen] {
 		seen++
 	}
 	if !c.undecided(reader, s, s.Read[seen:]) || !c.ownAppends(reader, s, seen) {
 		return
 	}
+
+	// last is the append of the last number that the read saw, and next is the append of the first number that it
+	// missed.
 	var last, next writer
 	if seen > 0 {
 		last = c.writers[list[seen-1]]
@@ -190,6 +194,8 @@ func (c *checker) read(reader writer, s Step) {
 	if seen < len(list) {
 		next = c.writers[list[seen]]
 	}
+
+	// A locked read returns only committed data, so the writer of the last number was decided before the read ended.
 	if s.Kind != PlainRead && seen > 0 && last.transaction != reader.transaction {
 		why := reason{shown, reader.transaction, s.Row, list[seen-1]}
 		c.order.decidedBefore(last.transaction, s.End, why)
@@ -201,6 +207,8 @@ func (c *checker) read(reader writer, s Step) {
 				t.ID, s.Read, s.Row, c.transaction(last.transaction).ID)
 		}
 	}
+
+	// The read missed the next number, so its writer was decided after the read began.
 	if seen < len(list) && next.transaction != reader.transaction {
 		why := reason{missed, reader.transaction, s.Row, list[seen]}
 		c.order.decidedAfter(next.transaction, s.Begin, why)
@@ -210,13 +218,14 @@ func (c *checker) read(reader writer, s Step) {
 	}
 }
 
-// undecided checks rest, the suffix of a read result that differs from the final list. It returns false if it reports
-// an anomaly.
+// checkUncommittedSuffix checks suffix, the part of a read result that differs from the final list. It returns false if
+// it reports an anomaly.
 //
 // The suffix may only contain the appends of a single transaction that was later rolled back, and only a plain read may
 // see another transaction's uncommitted appends. The reader's own appends may follow them, because a local transaction
 // does not notice the other transaction's global lock until it commits.
 func (c *checker) undecided(reader writer, s Step, rest []int64) bool {
+	// Drop the reader's own appends from the end.
 	for len(rest) > 0 {
 		if w, known := c.writers[rest[len(rest)-1]]; !known || w.transaction != reader.transaction {
 			break
@@ -226,6 +235,7 @@ func (c *checker) undecided(reader writer, s Step, rest []int64) bool {
 	if len(rest) == 0 {
 		return true
 	}
+
 	t := c.transaction(reader.transaction)
 	w, known := c.writers[rest[0]]
 	if !known {
@@ -256,9 +266,9 @@ func (c *checker) undecided(reader writer, s Step, rest []int64) bool {
 	return true
 }
 
-// ownAppends checks that a read by a committed transaction includes that transaction's earlier appends, and none of its
-// later ones. seen is the length of the common prefix of the read result and the final list. It returns false if it
-// reports an anomaly.
+// checkOwnAppends checks that a read by a committed transaction includes that transaction's earlier appends, and none
+// of its later appends. seen is the length of the common prefix of the read result and the final list. It returns false
+// if it reports an anomaly.
 func (c *checker) ownAppends(reader writer, s Step, seen int) bool {
 	if !c.committed[reader.transaction] {
 		return true // after a timeout, the coordinator may already have undone its appends

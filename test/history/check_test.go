@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Each file of testdata/check has histories, line by line in the order of time, and the
-// anomalies that the checker finds in them. A line is the number of a transaction and what it
-// does, or what a row holds in the end.
+// Each file in testdata/check contains histories, and the anomalies that Check must find in them. The lines of a
+// history are in chronological order. A line gives either a transaction's number and its action, or the final contents
+// of a row.
 func TestCheck(t *testing.T) {
 	datadriven.Walk(t, "testdata/check", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

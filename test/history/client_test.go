@@ -21,15 +21,15 @@ import (
 )
 
 const (
-	// timeout is that of a transaction whose client may be killed.
+	// timeout is the timeout of a transaction whose client may be killed.
 	timeout = 3 * time.Second
-	// soon is that of a transaction that is to time out.
+	// shortTimeout is the timeout of a transaction that is meant to time out.
 	soon = 200 * time.Millisecond
 )
 
 var errOnPurpose = errors.New("rolled back on purpose")
 
-// now is a time that all processes of the machine share, and that nobody sets.
+// now returns the time of the monotonic clock, which all processes of the machine share, and which cannot be set.
 func now() int64 {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &t); err != nil {
@@ -38,10 +38,10 @@ func now() int64 {
 	return t.Nano()
 }
 
-// database is one of those that the transactions span.
+// database describes one of the databases that the transactions span.
 type database struct{ Name, Driver, DSN string }
 
-// session is a client at work.
+// session holds a client's connections to the coordinator and to the databases.
 type session struct {
 	client    *client.Client
 	databases []database
@@ -49,7 +49,7 @@ type session struct {
 	isolation datasource.Isolation
 }
 
-// run carries out a plan and returns what its client saw.
+// run executes a plan, and returns the client's observations.
 func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 	t = Transaction{ID: p.ID, Begin: now()}
 	defer func() { t.End = now() }()
@@ -69,7 +69,8 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 	options := tm.Options{Name: "history", Timeout: timeout}
 	asked := int64(0)
 	defer func() {
-		// After its time-out a transaction has no locks, and cannot commit. The coordinator counts whole milliseconds.
+		// After its timeout, a transaction holds no locks and cannot commit, so a later read counts only as a plain
+		// read. The margin is needed because the coordinator counts whole milliseconds.
 		for i, step := range t.Steps {
 			if s.isolation == datasource.LockReads && step.Kind == KeptRead && step.End-t.Begin > int64(options.Timeout-2*time.Millisecond) {
 				t.Steps[i].Kind = PlainRead
@@ -114,7 +115,8 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 	return t, err
 }
 
-// outcomeOf tells what the error of a global transaction says.
+// outcomeOf derives the outcome of a global transaction from its error. asked is true if the client requested the
+// commit.
 func outcomeOf(asked bool, err error) Outcome {
 	switch {
 	case err == nil:
@@ -141,9 +143,8 @@ type querier interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }
 
-// part carries out one local transaction and adds what it saw to t, with the time before its
-// commit as the time when t asked for one. What did not succeed may
-// have taken effect all the same: the end of such a step is 0.
+// part runs one local transaction, and adds its steps to t. It records the time just before the local commit in
+// t.Asked. A step that failed may still have taken effect, so it is recorded with an End of 0.
 func (s *session) part(ctx context.Context, p part, t *Transaction) error {
 	first := len(t.Steps)
 	w := work{database: s.databases[p.Database], querier: s.handles[p.Database], began: now()}
@@ -178,12 +179,12 @@ func (s *session) part(ctx context.Context, p part, t *Transaction) error {
 	return err
 }
 
-// work is a local transaction that is open.
+// work represents an open local transaction.
 type work struct {
 	database database
 	querier  querier
 	began    int64
-	// locksReads means that every read keeps its row, without FOR UPDATE or a change.
+	// locksReads is true if every read keeps its row locked, even without FOR UPDATE or a change.
 	locksReads bool
 }
 
@@ -218,7 +219,7 @@ func (w work) act(ctx context.Context, a action, t *Transaction) error {
 	}
 	suffix := " FOR UPDATE"
 	if w.locksReads && a.Kind != locks {
-		suffix = []string{"", " + 0"}[a.Number%2] // the sum hides the key until the query has run
+		suffix = []string{"", " + 0"}[a.Number%2] // with "+ 0", the row's key is unknown until the query has run
 	}
 	text, read, err := w.read(ctx, a.Row, suffix)
 	end := now()
@@ -294,7 +295,7 @@ func (w work) change(ctx context.Context, statement string, args ...any) error {
 	return nil
 }
 
-// bind writes the placeholders as the database wants them.
+// bind rewrites the placeholders of a statement in the database's syntax.
 func (w work) bind(statement string) string {
 	if w.database.Driver != "pgx" {
 		return statement

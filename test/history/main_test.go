@@ -29,7 +29,7 @@ var (
 	seed        = flag.Uint64("seed", 1, "decides what the clients do, and who is killed when")
 )
 
-// TestMain lets the test binary be the processes of the application.
+// TestMain runs the tests or, with -service, one process of the application.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	err := flag.Set("test.parallel", "4") // the tests wait most of the time
@@ -62,13 +62,13 @@ func beService(path string) error {
 	return s.serve(context.Background(), done)
 }
 
-// sqlite is a new file.
+// sqlite returns an SQLite database in a new file.
 func sqlite(t *testing.T, name string) database {
 	return database{name, "sqlite", filepath.Join(t.TempDir(), "test.db") + "?_pragma=journal_mode(wal)&_pragma=synchronous(off)"}
 }
 
-// Transactions over four databases go on while processes of the application and the
-// coordinator are killed, and what their clients see keeps to the promised isolation level.
+// Transactions run across four databases while the application's processes and the coordinator are killed. The clients'
+// observations must satisfy the promised isolation level.
 func TestHistory(t *testing.T) {
 	testenv.Integration(t)
 	if *long > 0 {
@@ -86,10 +86,10 @@ func TestHistory(t *testing.T) {
 	require.Empty(t, r.end())
 }
 
-// quick has coordinators repeat their orders sooner than they do elsewhere.
+// quickFlags makes coordinators retry their phase-two requests sooner than by default.
 var quick = []string{"--disk-reserve-mib", "0", "--retry-after", "50ms", "--retry-max", "500ms", "--answer-timeout", "2s"}
 
-// two are coordinators that share a store.
+// startTwo starts two coordinators that share a store.
 func two(t *testing.T, store []string) (nodes []*testenv.Coordinator) {
 	for range 2 {
 		nodes = append(nodes, testenv.Qiao(t, slices.Concat(store, quick)...))
@@ -97,11 +97,11 @@ func two(t *testing.T, store []string) (nodes []*testenv.Coordinator) {
 	return nodes
 }
 
-// mostRounds bounds the long form beside its time.
+// maxRounds limits the number of histories in the long form, in addition to its time limit.
 const mostRounds = 1000
 
-// testLong makes one history after the other, each with the next seed. The servers of two
-// databases are killed, too, and processes stand still until their transactions have timed out.
+// testLong records and checks one history after another, each with the next seed. It also kills two of the database
+// servers, and pauses processes until their transactions have timed out.
 func testLong(t *testing.T) {
 	maria, mariaDSN := testenv.OwnMariaDB(t)
 	postgres, postgresDSN := testenv.OwnPostgreSQL(t)
@@ -136,16 +136,17 @@ func testLong(t *testing.T) {
 			require.Empty(t, r.end(), "make history HISTORY='-seed %d' repeats the plans of this history", round)
 		})
 		if !ok {
-			return // its processes may have left the servers in any state
+			return // the failed round may have left the servers in any state
 		}
 	}
 }
 
-// The same work has anomalies where the coordinator hears of no row locks.
+// The same workload must show anomalies if the coordinator is not told about row locks. This shows that the test can
+// detect them.
 func TestHistoryWithoutLocks(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
-	const most = 10 // histories: whether a transaction gets between the steps of another is chance
+	const most = 10 // several histories, because the interleaving of transactions is random
 	for i := range uint64(most) {
 		if found := withoutLocks(t, *seed+i); len(found) > 0 {
 			t.Log(found)

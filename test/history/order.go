@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// order is a happens-before graph. Its nodes are the commit decisions of transactions, and the points in time at which
-// clients observed something. Each time node has an edge to the next time node. If the graph has a cycle (called a
-// "circle" here), no order of the decisions can explain the clients' observations.
+// orderGraph is a happens-before graph. Its nodes are the commit decisions of transactions, and the points in time at
+// which clients observed something. Each time node has an edge to the next time node. If the graph has a cycle, no
+// order of the decisions can explain the clients' observations.
 type order struct {
 	// transactions is the number of decision nodes. Node i is the decision of transaction i, and the time nodes follow
 	// them.
@@ -135,14 +135,14 @@ func (o *order) circles(transactions []Transaction) (found []Anomaly) {
 func (o *order) groups() (groups [][]int) {
 	const unseen = -1
 	n := len(o.edges)
-	number := make([]int, n)
-	low := make([]int, n)
-	next := make([]int, n)
+	number := make([]int, n) // the order in which each node was first visited
+	low := make([]int, n)    // the lowest visit order that is reachable from each node, among the nodes on the stack
+	next := make([]int, n)   // the index of each node's next edge to follow
 	for i := range number {
 		number[i] = unseen
 	}
 	open := make([]bool, n)
-	var path, stack []int
+	var path, stack []int // path replaces the call stack; stack holds the nodes that belong to no component yet
 	count := 0
 	enter := func(node int) {
 		number[node], low[node] = count, count
@@ -166,6 +166,8 @@ func (o *order) groups() (groups [][]int) {
 				}
 				continue
 			}
+
+			// All edges of the node have been followed, so return to its parent.
 			path = path[:len(path)-1]
 			if len(path) > 0 {
 				above := path[len(path)-1]
@@ -174,6 +176,8 @@ func (o *order) groups() (groups [][]int) {
 			if low[node] != number[node] {
 				continue
 			}
+
+			// The node is the root of a component, which consists of the node and all nodes above it on the stack.
 			from := len(stack) - 1
 			for stack[from] != node {
 				from--
@@ -197,7 +201,7 @@ type link struct {
 	edge
 }
 
-// maxStarts limits the number of transactions in a group from which shortest starts a search.
+// maxStarts limits the number of transactions in a group from which shortestCycle starts a search.
 const maxStarts = 100
 
 // shortest returns a cycle within group that involves few transactions, so that the report is easy to read. Edges
@@ -253,7 +257,7 @@ func (o *order) circleFrom(start int, within map[int]bool) (circle []link, cost 
 	return nil, len(within) + 1
 }
 
-// trace reconstructs the cycle through start. came holds the edge by which the search reached each node.
+// traceCycle reconstructs the cycle through start. reachedBy holds the edge by which the search reached each node.
 func trace(came map[int]link, start int) (circle []link) {
 	for node := start; ; {
 		l := came[node]

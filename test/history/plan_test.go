@@ -8,11 +8,11 @@ import (
 	"slices"
 )
 
-// plan is what a client wants to do in one transaction.
+// plan lists the actions that a client intends to take in one transaction.
 type plan struct {
 	ID int64
-	// Local: it is a local transaction outside of global ones that respects their locks, and
-	// has one part.
+	// Local is true for a local transaction that runs outside of any global transaction, but respects global locks. It
+	// has only one part.
 	Local  bool
 	Ending ending
 	Parts  []part
@@ -23,11 +23,11 @@ type ending uint8
 
 const (
 	commits ending = iota
-	// gives up: the client rolls back on purpose.
+	// givesUp makes the client roll back on purpose.
 	givesUp
-	// waits: the client waits until the transaction has timed out.
+	// waits makes the client wait until the transaction has timed out.
 	waits
-	// forgets: the client never ends it, and works on.
+	// forgets makes the client leave the transaction open, and continue with its next plan.
 	forgets
 )
 
@@ -43,53 +43,53 @@ type action struct {
 	Kind actionKind
 	// Row is the id of a list or account.
 	Row int
-	// Number is the number to append, or that of the payment.
+	// Number is the number to append, or the number that identifies the payment.
 	Number int64
-	// Amount is what to pay.
+	// Amount is the amount to pay.
 	Amount int64
 }
 
 type actionKind uint8
 
 const (
-	// appends: UPDATE list SET items = items || number, or an upsert.
+	// appends adds a number to a list, with UPDATE list SET items = items || number, or with an upsert.
 	appends actionKind = iota
-	// rewrites: reads the list under lock, and writes it with the number at its end.
+	// rewrites reads a list under lock, and writes it back with the number appended.
 	rewrites
-	// keeps: reads the list under lock, and holds its row by an UPDATE that changes nothing.
+	// keeps reads a list under lock, and keeps its row locked with an UPDATE that changes nothing.
 	keeps
 	locks
 	reads
-	// pays: changes the balance of an account, and inserts the payment.
+	// pays changes the balance of an account, and inserts a row for the payment.
 	pays
 )
 
-// Each database has so many accounts. Of its lists, so many are in use at a time, until the
-// clients of a process have committed a number of transactions; then others take their place,
-// so that none gets long.
+// accounts is the number of accounts in each database. listsInUse is the number of its lists that are in use at a time.
+// After the clients of a process have committed listsChange transactions, they move on to new lists, so that no list
+// gets long.
 const (
 	accounts    = 10
 	listsInUse  = 3
 	listsChange = 40
 )
 
-// exists tells whether a list is there from the start. The first append creates the others.
+// exists reports whether a list exists from the start. Any other list is created by its first append.
 func exists(list int) bool { return list%2 == 0 }
 
-// lists is how many lists a database needs for so many commits.
+// lists returns the number of lists that a database needs for the given number of commits.
 func lists(commits int) int { return (commits/listsChange + 2) * listsInUse }
 
-// planner makes the plans of one client. Equal seeds make equal plans.
+// planner generates the plans of one client. The same seed gives the same plans.
 type planner struct {
 	random    *rand.Rand
 	databases int
-	// rising: its credits take the place of debits.
+	// rising is true if the client makes credits where other clients make debits.
 	rising bool
 	// next is the id of the next transaction.
 	next int64
 }
 
-// numbersEach is how many numbers a transaction may use: from so many times its id on.
+// numbersEach is how many numbers a transaction may use. Its first number is numbersEach times its id.
 const numbersEach = 10
 
 func (p *planner) plan(committed int) plan {
@@ -137,16 +137,18 @@ func (p *planner) plan(committed int) plan {
 				Actions: []action{{Kind: pays, Row: account, Number: number, Amount: n}},
 			}
 		}
-		// Balances are counters. Debits come first, and from one account in each database, so that they often overlap.
+		// Balances are counters. Debits come first, and use a single account in each database, so that they often
+		// overlap.
 		made.Parts = slices.Concat([]part{pay(0, -amount)}, made.Parts, []part{pay(p.random.IntN(accounts), amount)})
-		// What it appends tells whether it took effect, if its client is killed.
+		// Add an append, which shows whether the transaction took effect if its client is killed.
 		number++
 		made.Parts = append(made.Parts, part{Database: p.random.IntN(p.databases), Actions: []action{{Kind: appends, Row: row(), Number: number}}})
 	}
 	return made
 }
 
-// steps are the changes that may have taken effect if nothing more is heard of the client.
+// steps returns the plan's changes. Any of them may have taken effect if the client is killed before it records its
+// result.
 func (p plan) steps(databases []database) (all []Step) {
 	for _, part := range p.Parts {
 		for _, a := range part.Actions {
@@ -169,7 +171,7 @@ func (d database) payments(id int) string {
 	return fmt.Sprintf("%s payments of account %d", d.Name, id)
 }
 
-// pay is what a payment changes: a balance, and the sum of all payments.
+// pay returns the steps of a payment. It changes both the account's balance and the sum of the account's payments.
 func (d database) pay(a action) []Step {
 	return []Step{{Kind: Pay, Row: d.account(a.Row), Number: a.Amount}, {Kind: Pay, Row: d.payments(a.Row), Number: a.Amount}}
 }

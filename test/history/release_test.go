@@ -17,7 +17,7 @@ import (
 
 var release = flag.String("release", "", "`commit` whose coordinators and SDK take part; in the long form, with odd seeds")
 
-// programs are those of a release. The zero value stands for the working tree.
+// programs holds the paths of a release's programs. The zero value stands for the working tree.
 type programs struct{ coordinator, service string }
 
 func buildRelease(t *testing.T) programs {
@@ -36,7 +36,8 @@ func buildRelease(t *testing.T) programs {
 	return programs{filepath.Join(tree, "qiao"), filepath.Join(tree, "history.test")}
 }
 
-// upgradeFrom has start launch coordinators of a release. Each comes back as this version when it is killed.
+// upgradeFrom calls start so that it launches the coordinators of an older release. When such a coordinator is killed,
+// it restarts with the current version.
 func (r *run) upgradeFrom(older programs, start func()) {
 	r.older = older
 	if older.coordinator == "" {

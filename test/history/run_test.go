@@ -31,44 +31,46 @@ import (
 )
 
 const (
-	// patience ends what hangs.
+	// patience is the timeout after which a wait counts as a hang.
 	patience = 3 * time.Minute
-	// tellEvery is the time between two reports of progress.
+	// progressInterval is the time between two progress reports.
 	tellEvery = 10 * time.Second
 )
 
-// run is one history in the making.
+// run holds the processes and the recorded transactions of one history.
 type run struct {
 	t         *testing.T
 	dir       string
 	seed      uint64
 	databases []database
-	// coordinators are their addresses.
+	// coordinators holds the addresses of the coordinators.
 	coordinators []string
-	commits      int // of each process
+	commits      int // the number of commits that each process must reach
 	processes    []*process
 	lives        int
-	// strikes are what may happen to the processes, by name.
+	// strikes holds the faults that can be injected, by name.
 	strikes map[string]func()
 	entries map[int64]entry
-	// older is the release of the last process, and of each coordinator until it is first killed.
+	// older is the release that the application's last process runs. Each coordinator also runs it until it is first
+	// killed.
 	older programs
 }
 
-// process is one of the application's, over all its lives.
+// process represents one process of the application, across its restarts.
 type process struct {
 	child.Process
 	service service
 	program string
 	history *bufio.Reader
 	partial []byte // the line that is being written
-	// committed are its transactions that have committed.
+	// committed is the number of its transactions that have committed.
 	committed int
-	// done: its clients have ended. One of them may begin a transaction after another has committed the last one that is needed.
+	// done is true once all its clients have ended. The number of commits does not show that, because a client may
+	// begin a transaction after another client has made the last required commit.
 	done bool
 }
 
-// newRun makes the tables in the databases.
+// newRun creates the tables in the databases, and returns a run that has no processes yet.
 func newRun(t *testing.T, seed uint64, commits int, databases ...database) *run {
 	t.Helper()
 	r := &run{
@@ -117,7 +119,7 @@ func (r *run) prepare(d database) {
 	}
 }
 
-// launch starts a process, or the next life of one.
+// launch starts or restarts a process.
 func (r *run) launch(p *process) {
 	r.t.Helper()
 	text, err := json.Marshal(p.service)
@@ -128,14 +130,14 @@ func (r *run) launch(p *process) {
 	require.NoError(r.t, p.Start(r.t.Context()))
 }
 
-// pause has a process stand still for longer than a transaction may last.
+// pause suspends a process for longer than a transaction's timeout.
 func pause(pid int) {
-	_ = syscall.Kill(pid, syscall.SIGSTOP) // fails only when it has ended, as below
+	_ = syscall.Kill(pid, syscall.SIGSTOP) // like SIGCONT below, this fails only if the process has ended
 	time.Sleep(timeout + timeout/4)        // the pause itself
 	_ = syscall.Kill(pid, syscall.SIGCONT)
 }
 
-// coordinate takes the coordinators, which may be struck.
+// coordinate adds the coordinators to the run, with strikes that kill or pause each of them.
 func (r *run) coordinate(nodes ...*testenv.Coordinator) {
 	for i, c := range nodes {
 		r.coordinators = append(r.coordinators, c.Address())
@@ -148,7 +150,7 @@ func (r *run) coordinate(nodes ...*testenv.Coordinator) {
 	}
 }
 
-// add describes a process of the application, with so many clients at once.
+// add adds a process of the application with the given number of concurrent clients. It does not start the process.
 func (r *run) add(clients int) *process {
 	r.t.Helper()
 	name := fmt.Sprint("service ", len(r.processes)+1)
@@ -167,8 +169,8 @@ func (r *run) add(clients int) *process {
 	return p
 }
 
-// start starts processes of the application, which may be struck. Every other one has LockReads, and the first has
-// balances that go up.
+// start starts the application's processes, and adds strikes for them. Every second process uses LockReads. The first
+// process declares that balances go up.
 func (r *run) start(processes, clients int) {
 	r.t.Helper()
 	for i := range processes {
@@ -194,7 +196,7 @@ func (r *run) start(processes, clients int) {
 		r.strikes["kill "+p.Name] = func() {
 			require.NoError(r.t, p.Kill())
 			r.follow(p)
-			p.partial = p.partial[:0] // nobody will write the rest
+			p.partial = p.partial[:0] // the killed process will never finish this line
 			p.done = false
 			p.service.Life = r.lives
 			p.service.Before = p.committed
@@ -204,7 +206,7 @@ func (r *run) start(processes, clients int) {
 	}
 }
 
-// follow reads what the process has written since.
+// follow reads the entries that the process has written since the previous call.
 func (r *run) follow(p *process) {
 	for {
 		text, err := p.history.ReadBytes('\n')
@@ -213,7 +215,7 @@ func (r *run) follow(p *process) {
 			return
 		}
 		require.NoError(r.t, err)
-		if len(p.partial) == 1 { // an empty line begins each life
+		if len(p.partial) == 1 { // a process writes an empty line at each start
 			p.partial = p.partial[:0]
 			continue
 		}
@@ -239,7 +241,7 @@ func (r *run) committed() (sum int) {
 	return sum
 }
 
-// any chooses strikes by the seed, each once before one comes again.
+// randomStrikes chooses n strikes, based on the seed. Every strike occurs once before any strike repeats.
 func (r *run) any(n int) (names []string) {
 	random := rand.New(rand.NewPCG(r.seed, 1<<33))
 	for len(names) < n {
@@ -250,8 +252,8 @@ func (r *run) any(n int) (names []string) {
 	return names[:n]
 }
 
-// work waits until the clients have committed enough. Meanwhile the strikes happen, when the
-// seed decides.
+// work waits until the clients have committed enough transactions. Meanwhile, it injects the strikes at points that the
+// seed determines.
 func (r *run) work(strikes ...string) {
 	r.t.Helper()
 	random := rand.New(rand.NewPCG(r.seed, 1<<32))
@@ -285,8 +287,8 @@ func (r *run) work(strikes ...string) {
 	}
 }
 
-// settle waits until the coordinator has no transaction left, but for those that wait for an
-// operator, and returns how many these are.
+// settle waits until all of the coordinator's remaining transactions are waiting for an operator, and returns their
+// number.
 func (r *run) settle(coordinator string) (stuck float64) {
 	r.t.Helper()
 	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
@@ -312,14 +314,14 @@ func (r *run) end() []Anomaly {
 	if stuck > 0 {
 		found = append(found, Anomaly{"dirty row", fmt.Sprintf("%v transactions wait for an operator", stuck)})
 	}
-	r.committed() // the last lines
+	r.committed() // reads the last entries
 	r.t.Log(r.summary())
 	h, err := r.history(r.t.Context())
 	require.NoError(r.t, err)
 	return append(found, Check(h)...)
 }
 
-// history is what the clients saw, and what the databases hold.
+// history combines the clients' observations with the final contents of the databases.
 func (r *run) history(ctx context.Context) (h History, err error) {
 	h.Lists = map[string][]int64{}
 	h.Balances = map[string]int64{}

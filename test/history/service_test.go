@@ -20,50 +20,49 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// service is what a process of the application has to do. It travels in a file.
+// service configures one process of the application. It is passed to the process in a file.
 type service struct {
-	// Coordinators are their addresses.
+	// Coordinators holds the addresses of the coordinators.
 	Coordinators []string
-	// Listen is an address of the process's own, at which it accepts connections when it is
-	// ready.
+	// Listen is the address at which the process accepts connections once it is ready.
 	Listen    string
 	Databases []database
-	// Seed and Life decide on the plans; no two processes of a run have the same Life.
+	// Seed and Life determine the plans. Life is different for every start of a process in a run.
 	Seed uint64
 	Life int
-	// Clients work at once until so many transactions are Committed, of which Before are those
-	// of the processes in whose place this one is.
+	// Clients is the number of concurrent clients. They work until Commits transactions have committed. That count
+	// starts at Before, the commits of the killed processes that this process replaces.
 	Clients, Before, Commits int
-	// History is the file to which it writes what its clients plan and see.
+	// History is the file to which the process writes its clients' plans and observations.
 	History string
-	// Lockless: the coordinator hears of no row locks.
+	// Lockless makes the process hide its row locks from the coordinator.
 	Lockless  bool
 	Isolation datasource.Isolation
-	// Rising: it declares that balances go up, unlike the other processes.
+	// Rising makes the process declare that balances go up, unlike the other processes.
 	Rising bool
 }
 
-// entry is a line of the file: a transaction that begins, or one that has ended.
+// entry is one line of the history file. It records a transaction that is about to begin, or that has ended.
 type entry struct {
 	Transaction
 	Ended bool
-	// Done is on a line of its own: all clients of the process have ended.
+	// Done is set in a separate entry, which reports that all clients of the process have ended.
 	Done bool `json:",omitempty"`
-	// Error is what its client was told.
+	// Error is the error that the transaction's client received.
 	Error string `json:",omitempty"`
 }
 
-// mostTransactions is how many one process may begin.
+// maxTransactions is the number of transactions that one process may begin.
 const mostTransactions = 1_000_000
 
-// serve works, and then carries out what the coordinator orders, until done is closed.
+// serve runs the clients, and then serves the coordinator's phase-two requests until done is closed.
 func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
 	log, err := os.OpenFile(s.History, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	if _, err := log.WriteString("\n"); err != nil { // behind half a line, if the last process was killed in the middle of one
+	if _, err := log.WriteString("\n"); err != nil { // ends a partial line, if the previous process was killed while writing it
 		return err
 	}
 	c, err := client.Open(ctx, client.Config{Addresses: s.Coordinators, ApplicationID: "history"})
@@ -105,7 +104,7 @@ func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
 	return nil
 }
 
-// work has the clients carry out plans until enough transactions are committed.
+// work makes the clients execute plans until enough transactions have committed.
 func (s service) work(ctx context.Context, clients *session, log io.Writer) error {
 	var committed, begun atomic.Int64
 	committed.Store(int64(s.Before))
@@ -144,7 +143,7 @@ func (s service) work(ctx context.Context, clients *session, log io.Writer) erro
 	return errors.Join(failures...)
 }
 
-// write writes a line at once, so that it is there if the process is killed.
+// write writes an entry as one unbuffered line, so that it is not lost if the process is killed.
 func write(log io.Writer, e entry) error {
 	line, err := json.Marshal(e)
 	if err != nil {
@@ -154,7 +153,7 @@ func write(log io.Writer, e entry) error {
 	return err
 }
 
-// lockless is a coordinator that hears of branches, and not of the rows that they change.
+// lockless wraps a coordinator, and removes the row locks from all branch registrations.
 type lockless struct{ rm.Coordinator }
 
 func (l lockless) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {

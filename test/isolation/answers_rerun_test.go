@@ -18,7 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Checking an answer may run a statement again. These tests are about correct programs that this must not harm.
+// AT may run a statement again to check that its result did not depend on undecided rows. These tests verify that the
+// second run does not harm correct programs.
 
 func rivalsOnPostgreSQL(t *testing.T, node string, cfg datasource.Config) *rivals {
 	return openRivals(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, cfg)
@@ -37,7 +38,7 @@ func (r *rivals) number(query string) (n int) {
 }
 
 func TestAStatementThatRunsAgainHasItsEffectsOnce(t *testing.T) {
-	node := twoOn(t, testenv.Redis(t).StoreFlags())[0] // which proves no answer
+	node := twoOn(t, testenv.Redis(t).StoreFlags())[0] // a node on a shared store cannot prove that a result is decided
 	r := rivalsOnPostgreSQL(t, node, datasource.Config{TrustedTriggers: "item.*"})
 	r.define("CREATE TABLE audit (id serial PRIMARY KEY)",
 		"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO audit DEFAULT VALUES; RETURN NEW; END$$",
@@ -66,7 +67,8 @@ func TestALongScriptOfMissesRaisesNoWarningOnASharedStore(t *testing.T) {
 	require.Empty(t, warnings.Take())
 }
 
-// Where the coordinator proves no answer, a second attempt has to give the same one. This statement never does.
+// If the coordinator cannot prove that a result is decided, a second attempt must give the same result. This statement
+// generates a new key in each attempt, so its attempts never agree.
 func TestAStatementThatNamesOtherRowsInEachAttemptEnds(t *testing.T) {
 	node := twoOn(t, testenv.Redis(t).StoreFlags())[0]
 	r := openRivals(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, node, datasource.Config{})
@@ -97,7 +99,7 @@ func TestWorkAfterASnapshotFailsNoMiss(t *testing.T) {
 	require.Empty(t, warnings.Take())
 }
 
-// Programs that use this level retry on PostgreSQL's serialization failure, and may know of no other error.
+// Programs that use REPEATABLE READ retry after PostgreSQL's serialization failure, and may not handle any other error.
 func TestAWrongAnswerFromASnapshotIsASerializationFailure(t *testing.T) {
 	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{LockWait: patience})
 	holder, buyer := r.begin(), r.begin()
@@ -137,8 +139,8 @@ func TestAHolderThatCommitsFailsNoStatementWhichCannotRunAgain(t *testing.T) {
 	require.NoError(t, <-ended)
 }
 
-// A statement that had no reservation, because its row did not match a moment before, must not lock that row: the
-// holder's rollback would wait for it.
+// A statement has no reservation if its row did not match a moment earlier. It must then not lock that row in the
+// database, because the holder's rollback would have to wait for it.
 func TestClaimsByAUniqueValueThatAllRollBackNeverMiss(t *testing.T) {
 	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{LockWait: patience})
 	r.define("CREATE TABLE visit (id serial PRIMARY KEY)")
@@ -163,7 +165,7 @@ func TestClaimsByAUniqueValueThatAllRollBackNeverMiss(t *testing.T) {
 			callers.Go(func() {
 				v := r.begin()
 				claimed, err := claim(v)
-				_, workErr := r.db.Exec("SELECT pg_sleep(0.003)") // the others arrive while the row is undecided
+				_, workErr := r.db.Exec("SELECT pg_sleep(0.003)") // lets the other callers arrive while the row is undecided
 				assert.NoError(t, errors.Join(err, workErr, v.Rollback(t.Context())))
 				assert.EqualValues(t, 1, claimed)
 			})
@@ -175,7 +177,7 @@ func TestClaimsByAUniqueValueThatAllRollBackNeverMiss(t *testing.T) {
 func TestLookingAheadHidesNoMigration(t *testing.T) {
 	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
 	v := r.begin()
-	v.count(sell) // which caches the table
+	v.count(sell) // caches the table's schema
 	elsewhere, err := sql.Open(r.driver, r.dsn)
 	require.NoError(t, err)
 	defer elsewhere.Close()

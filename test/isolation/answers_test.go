@@ -27,14 +27,17 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// test/schedules runs such statements in every order. These tests are about real waits, and about what it leaves out.
+// These tests are about statements whose result depends on a row that an undecided transaction has changed. The package
+// test/schedules runs them in every order. The tests here cover real waits, and the cases that test/schedules leaves
+// out.
 
 const (
 	takeTea  = "UPDATE item SET sold = 1 WHERE id = 1 AND sold = 0"
 	takeRice = "UPDATE item SET sold = 1 WHERE id = 2 AND sold = 0"
 )
 
-// pollWatcher tells a test when a statement has begun to wait for a decision.
+// pollWatcher wraps a coordinator, and notifies the test when a statement has begun to wait for another transaction's
+// decision.
 type pollWatcher struct {
 	rm.Coordinator
 	checks atomic.Int32
@@ -57,7 +60,7 @@ func (w *pollWatcher) CheckDecided(ctx context.Context, x, resource, lockKey str
 	return decided, err
 }
 
-// rivals are transactions of one service on the shop's database.
+// rivals is a test fixture that runs competing global transactions of one service on the shop's database.
 type rivals struct {
 	*testing.T
 	*pollWatcher
@@ -109,7 +112,8 @@ func (r *rivals) begin() rival {
 	return rival{tx, xid.NewContext(r.Context(), tx.XID()), r}
 }
 
-// count returns the rows that a statement has changed, or -1 for a duplicate key.
+// count runs a statement, and returns the number of rows that it changed. It returns -1 for a duplicate key. After any
+// other error it fails the test and returns -2.
 func (v rival) count(statement string, args ...any) int64 {
 	if v.r.driver != "pgx" {
 		statement = strings.NewReplacer("$1", "?", "$2", "?", "::date", "").Replace(statement)
@@ -128,7 +132,8 @@ func (v rival) count(statement string, args ...any) int64 {
 	return n
 }
 
-// waitsIn starts a statement, and returns when that waits for a decision.
+// waitsIn starts a statement, and returns as soon as the statement waits for another transaction's decision. The
+// channel later receives the number of changed rows.
 func (v rival) waitsIn(statement string, args ...any) <-chan int64 {
 	count := make(chan int64, 1)
 	go func() { count <- v.count(statement, args...) }()
@@ -144,14 +149,14 @@ func (v rival) waitsIn(statement string, args ...any) <-chan int64 {
 	}
 }
 
-// collectWarnings diverts those of the transaction's statements to a queue.
+// collectWarnings diverts the warnings of the transaction's statements to a queue, which it returns.
 func (v *rival) collectWarnings() *hazard.Queue {
 	c := &hazard.Client{Logger: slog.New(slog.DiscardHandler)}
 	v.ctx = hazard.NewContext(v.ctx, c)
 	return &c.Unsent
 }
 
-// awaitWarnings waits until the coordinator has counted so many answers from undecided rows.
+// awaitWarnings waits until the coordinator has counted n results that depended on undecided rows.
 func (r *rivals) awaitWarnings(n int) {
 	require.EventuallyWithT(r, func(t *assert.CollectT) {
 		o, err := (&operator.Client{Server: r.node}).Overview(r.Context())
@@ -193,7 +198,7 @@ func TestAClaimWaitsForTheHoldersDecision(t *testing.T) {
 
 func TestAClaimWaitsOnASharedStore(t *testing.T) {
 	nodes := twoOn(t, testenv.Redis(t).StoreFlags())
-	for _, node := range nodes { // one of them is the arbiter
+	for _, node := range nodes { // one of the two nodes is the arbiter
 		openRivals(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, datasource.Config{}).claimBehindTheHolder()
 	}
 }
@@ -249,7 +254,7 @@ func TestAMissThroughAViewOrOutsideOfGlobalTransactionsWaits(t *testing.T) {
 		local := rival{ctx: r.Context(), r: r}
 		require.EqualValues(r, 1, holder.count(takeTea))
 		statement := "UPDATE offer SET sold = 1 WHERE number = 1 AND sold = 0"
-		if r.driver == "sqlite" { // whose views are not updatable
+		if r.driver == "sqlite" { // SQLite's views are not updatable
 			statement = takeTea
 		}
 		taken := local.waitsIn(statement)
@@ -258,7 +263,7 @@ func TestAMissThroughAViewOrOutsideOfGlobalTransactionsWaits(t *testing.T) {
 	})
 }
 
-// With this LockWait, a statement that waits for the holder hangs.
+// LockWait is an hour here, so the test hangs if any statement waits for the lock holder.
 func TestNoStatementWaitsWithoutNeed(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: time.Hour}, func(r *rivals) {
 		seller, other := r.begin(), r.begin()
@@ -333,7 +338,7 @@ func TestAWaitForADecisionLeavesItsConnectionToTheHolder(t *testing.T) {
 	}
 }
 
-// AT finds the rows of a long list with another query than those of a short one.
+// AT uses a different query to find the rows of a long IN list than to find the rows of a short list.
 func TestAMissInALongListWaits(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: patience}, func(r *rivals) {
 		_, err := r.db.Exec("CREATE TABLE coupon (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE, shop INT, price DECIMAL(6, 2), used INT, UNIQUE (shop, price))")

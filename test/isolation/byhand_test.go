@@ -23,7 +23,7 @@ import (
 
 var errBusiness = errors.New("no credit")
 
-// stuck finds the one transaction that hangs.
+// stuck returns the details of the only transaction that is stuck.
 func stuck(t *testing.T, people *operator.Client) operator.Details {
 	t.Helper()
 	page, err := people.Transactions(t.Context(), operator.Filter{Stuck: true})
@@ -34,8 +34,8 @@ func stuck(t *testing.T, people *operator.Client) operator.Details {
 	return d
 }
 
-// Somebody has written to a row of an open transaction, which rolls back. A person sees the
-// values, and either puts the row right or keeps it; the transaction ends, and the row is free.
+// A row of an open transaction is changed from outside, and the transaction then rolls back. An operator looks at the
+// values, and either repairs the row or keeps it. The transaction then ends, and the row's lock is released.
 func TestADirtyRowIsPutRightByHand(t *testing.T) {
 	const table, row = "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (1, 10)"
 	all := places(t, table, row)
@@ -106,8 +106,8 @@ func TestADirtyRowIsPutRightByHand(t *testing.T) {
 	}
 }
 
-// A cancel fails again and again. A person corrects the data and ends the branch, but not while a
-// process of the service could still cancel it, too.
+// A TCC cancel fails repeatedly. An operator corrects the data and ends the branch. This must be refused while a
+// process of the service could still cancel the branch too.
 func TestATryIsCancelledByHand(t *testing.T) {
 	address := servertest.Start(t)
 	people := &operator.Client{Server: address}
@@ -133,7 +133,7 @@ func TestATryIsCancelledByHand(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	require.NoError(t, service.Close(ctx))
-	require.EventuallyWithT(t, func(t *assert.CollectT) { // the coordinator has to notice
+	require.EventuallyWithT(t, func(t *assert.CollectT) { // the coordinator must first notice the disconnect
 		ended, err := people.Act(ctx, d.XID, resolve)
 		assert.NoError(t, err)
 		assert.Equal(t, "Rollbacked", ended.Status)

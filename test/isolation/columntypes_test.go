@@ -12,7 +12,7 @@ import (
 	qiaopgx "github.com/qiao-tx/qiao/datasource/pgx"
 )
 
-// typedValues has, for each driver, column types with two values that hardly differ.
+// typedValues lists, for each driver, column types and two values of each type that hardly differ.
 var typedValues = map[string][][3]string{
 	"mysql": {
 		{"FLOAT", "1234.567", "1234.568"}, {"DOUBLE", "0.1", "0.10000000000000002"}, {"DECIMAL(30,10)", "1.5", "1.5000000001"},
@@ -36,7 +36,8 @@ var typedValues = map[string][][3]string{
 	},
 }
 
-// A query and a write read their rows in different ways. If they disagreed on a value, no retry could ever save its row.
+// A query and a write read their rows in different ways. If they disagreed about a column's value, the write would be
+// refused on every retry.
 func TestPreset2ComparesValuesOfEveryType(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		var columns, values, assignments []string

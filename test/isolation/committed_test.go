@@ -20,7 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// These tests are about the values that a query returns under preset 2. overwrites_test.go has the writes that follow.
+// These tests are about the values that a query returns under preset 2. The writes that follow a query are tested in
+// overwrites_test.go.
 
 func (b *bank) usePreset2(t *testing.T) *warnings { return b.useNumbered(t, 2, datasource.Config{}) }
 
@@ -93,7 +94,8 @@ func TestPreset2ReturnsNoValueThatIsRolledBack(t *testing.T) {
 	})
 }
 
-// The snapshot keeps a value whose transaction has ended long before the query.
+// The local transaction's snapshot still contains a dirty value, although the global transaction that wrote it ended
+// long before the query.
 func TestPreset2LeavesADirtySnapshot(t *testing.T) {
 	for _, s := range servers[1:3] {
 		t.Run(s.name, func(t *testing.T) {
@@ -103,7 +105,7 @@ func TestPreset2LeavesADirtySnapshot(t *testing.T) {
 				{"INSERT INTO pg_fees VALUES (2)", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 200", ""},
 				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE id = 1", "100", ""},
 				{"SAVEPOINT s;UPDATE account SET n = 0 WHERE id = 1;ROLLBACK TO s", "SELECT n FROM account WHERE id = 1", "100", ""},
-				// No other connection can give these results.
+				// These results depend on the local transaction's own state, so no other connection can produce them.
 				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE id IN (1, 2) ORDER BY id", "100 0", "a1 a2"},
 				{"UPDATE account SET n = 0 WHERE id = 2", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 0", "a1 a2"},
 				{"INSERT INTO pg_fees VALUES (100)", "SELECT (SELECT count(*) FROM pg_fees f WHERE f.id = a.n) FROM account a WHERE id = 1", "1", "a1"},
@@ -126,7 +128,7 @@ func TestPreset2LeavesADirtySnapshot(t *testing.T) {
 	}
 }
 
-// A locking read would lock gaps here, so that two such transactions deadlock.
+// A locking read would take gap locks here, and two transactions that did so would deadlock.
 func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 	const insert = "INSERT INTO account VALUES (6, 6, 2, 7, 0)"
 	for _, s := range servers[1:3] {
@@ -141,7 +143,7 @@ func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 				{insert, "SELECT n FROM account WHERE owner = ? OR n = ? ORDER BY id DESC LIMIT ?", []any{2, -1, 2}, "1 300", ""},
 				{insert, "SELECT SUM(n) = ? FROM account a WHERE a.owner = ? -- total", []any{301, 2}, "1", ""},
 				{insert, "SELECT SUM(n = 7), SUM(n = 1) > 0 FROM account", nil, "0 1", ""},
-				// Without the inserted row, the snapshot would still lack the deleted one.
+				// Even if the inserted row were filtered out, the snapshot would still lack the deleted row.
 				{insert + ";DELETE FROM account WHERE id = 3", "SELECT n FROM account WHERE owner = 2 ORDER BY id", nil, "300 1", "a3 a7"},
 			} {
 				holder := b.hold(t, strings.Split(c.undone, ";")...)
@@ -160,7 +162,8 @@ func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 	}
 }
 
-// Row 8 has an undo record in the snapshot and is gone by now, just like the rolled-back row 6. But it has been committed.
+// Row 8 has an undo record in the snapshot and no longer exists, just like row 6, which was rolled back. But the insert
+// of row 8 was committed, so the query must return it.
 func TestPreset2KeepsACommittedInsertInItsSnapshot(t *testing.T) {
 	b := openBank(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
 	b.usePreset2(t)
@@ -194,7 +197,7 @@ func TestPreset2ChecksTheRowsAroundACorrelatedSubquery(t *testing.T) {
 func TestPreset2ReadersBlockNobody(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		locking, end := b.begin(t)
-		run(locking, t, b.db, "SELECT * FROM owner") // still under LockReads
+		run(locking, t, b.db, "SELECT * FROM owner") // b.db still uses LockReads here
 		defer end()
 		w := b.useNumbered(t, 2, datasource.Config{LockWait: time.Millisecond})
 		for id := range 2 {
@@ -239,7 +242,7 @@ func TestAReadersTurnCausesNoDeadlock(t *testing.T) {
 	b.usePreset2(t)
 	const load = "SELECT n FROM account WHERE id = 1"
 	for _, closesCycle := range []string{"SELECT n FROM account WHERE id = 2", "UPDATE account SET n = n + 1 WHERE id = 2"} {
-		for range 3 { // so that the query queues
+		for range 3 { // repeated so that AT learns to queue the query for its row
 			ctx, end := b.begin(t)
 			require.NoError(t, inLocalTx(load+";UPDATE account SET n = 5 WHERE id = 1")(ctx, b.db))
 			end()
@@ -365,7 +368,7 @@ func inLocalTx(statements string) sale {
 	}
 }
 
-// PostgreSQL allows 1,664 result columns, so the hidden ones do not fit.
+// PostgreSQL allows 1,664 result columns, so there is no room for the hidden columns that AT adds to check the row.
 func TestPreset2LocksARowThatItCannotCheck(t *testing.T) {
 	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	w := b.usePreset2(t)
@@ -378,7 +381,7 @@ func TestPreset2LocksARowThatItCannotCheck(t *testing.T) {
 	assert.Empty(t, w.take())
 }
 
-// The database rejects the conversion of this key, which must not abort the local transaction.
+// The database cannot convert this key to the column's type. That error must not abort the local transaction.
 func TestPreset2LooksForAKeyThatNoRowCanHave(t *testing.T) {
 	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "CREATE TABLE rate (k NUMERIC(3,1) PRIMARY KEY); INSERT INTO rate VALUES (1.5)")
@@ -409,7 +412,7 @@ func TestAStoredFunctionWithEffectsRunsOnce(t *testing.T) {
 	}
 }
 
-// A checked query runs again after it has waited for a writer, which would skip a ticket.
+// A checked query runs again after it has waited for a writer. If this query ran twice, it would skip a ticket number.
 func TestPreset2AdvancesASequenceInAFunctionOnce(t *testing.T) {
 	b := openBank(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "CREATE SEQUENCE tickets")

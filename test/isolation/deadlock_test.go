@@ -15,9 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Three transactions each change a row in a database of their own, and then the next one's.
-// One is told of the deadlock and rolls back; the others need not give up, however short the
-// time between their statements.
+// Three transactions each change a row in their own database, and then the row of the next transaction. One of them
+// gets a deadlock error and rolls back. The other two must succeed, however short the time between their statements is.
 func TestADeadlockOverThreeDatabases(t *testing.T) {
 	all := places(t, "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (1, 0)")
 	s := start(t, servertest.Start(t), all, datasource.Config{LockWait: patience})

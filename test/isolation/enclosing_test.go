@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// These tests are about a transaction that begins inside another one, and meets a row of that enclosing transaction.
+// These tests are about a transaction that begins inside another transaction, and needs a row that the enclosing
+// transaction has changed.
 
 const addSalt = "INSERT INTO item VALUES (3, 'salt', 9, 0) ON CONFLICT DO NOTHING"
 
@@ -28,7 +29,7 @@ func (r *rivals) inNew(next step) step {
 	}
 }
 
-// inService returns a step that runs next behind an HTTP call.
+// inService returns a step that makes an HTTP call to a handler that runs next.
 func (r *rivals) inService(next step) step {
 	server := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, request *http.Request) {
 		assert.NoError(r, next(request.Context()))
@@ -86,7 +87,8 @@ func TestAStatementDoesNotWaitForItsEnclosingTransaction(t *testing.T) {
 	})
 }
 
-// A transaction on another goroutine does not hold the enclosing one up, so its wait gives the right answer.
+// A transaction on another goroutine does not block the enclosing transaction. It can therefore wait for that decision,
+// and gets the correct result.
 func TestAConcurrentInnerTransactionWaits(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: time.Hour}, func(r *rivals) {
 		inserted := make(chan int64, 1)
@@ -108,7 +110,7 @@ func TestAConcurrentInnerTransactionWaits(t *testing.T) {
 	})
 }
 
-// A handler that has replied does not hold its caller up either.
+// A handler that has already replied does not block its caller, so it can wait for the caller's decision.
 func TestAHandlerThatHasRepliedWaits(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: time.Hour}, func(r *rivals) {
 		inserted := make(chan int64, 1)

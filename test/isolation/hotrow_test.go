@@ -19,9 +19,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// hotRow has callers lock one row in turn, and returns how many transactions a second
-// committed, and the processor time of each. polls: they ask again at intervals of 10 to
-// 100 ms, as where a coordinator keeps no request.
+// hotRow makes callers lock one row repeatedly for the duration d. It returns the committed transactions per second,
+// and the CPU time per transaction. If polls is true, the callers retry at intervals of 10 to 100 ms, as they must with
+// a coordinator that does not queue requests.
 func hotRow(t testing.TB, c *client.Client, polls bool, callers int, d time.Duration) (rate float64, cpu time.Duration) {
 	var committed atomic.Int64
 	var all sync.WaitGroup
@@ -55,7 +55,7 @@ func lock(ctx context.Context, c rm.Coordinator, polls bool) error {
 		if err == nil || !polls {
 			return err
 		}
-		time.Sleep(interval) // what is measured
+		time.Sleep(interval) // the benchmark measures the cost of this polling
 	}
 }
 
@@ -65,7 +65,7 @@ func processorTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// instant is a resource that has nothing to do in phase two.
+// noopResource is a resource that has nothing to do in phase two.
 type instant struct{}
 
 func (instant) ID() string                      { return "db" }
@@ -77,8 +77,8 @@ func (instant) Rollback(context.Context, rm.Branch) (protocol.BranchStatus, erro
 	return protocol.BranchPhaseTwoRollbacked, nil
 }
 
-// BenchmarkHotRow has 64 callers want one row: those that wait at the coordinator, beside those
-// that ask again at intervals.
+// BenchmarkHotRow makes 64 callers compete for one row. It compares callers that wait at the coordinator with callers
+// that poll.
 func BenchmarkHotRow(b *testing.B) {
 	s := start(b, servertest.Start(b), nil, datasource.Config{})
 	require.NoError(b, s.client.RM().RegisterResource(b.Context(), instant{}))

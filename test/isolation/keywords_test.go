@@ -16,7 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A statement that did not queue would lock the row that its holder must restore, and fail.
+// If one of these statements did not queue, it would lock in the database the row that the holder must restore, and
+// would then fail.
 func TestNamesThatLookLikeKeywordsDoNotStopQueueing(t *testing.T) {
 	s := openShop(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	at := s.services[0]

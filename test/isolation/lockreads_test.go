@@ -25,7 +25,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// bank is a database as a service with LockReads has it in db, and as one without has it in usual.
+// bank is a test fixture with two data sources on one database: db uses LockReads, and usual does not.
 type bank struct {
 	shop
 	*branchLog
@@ -33,7 +33,7 @@ type bank struct {
 	db, usual *sql.DB
 }
 
-// branchLog notes the lock keys of each transaction's branches that only hold locks.
+// branchLog wraps a coordinator, and records the lock keys of the branches that only hold locks, by XID.
 type branchLog struct {
 	rm.Coordinator
 	mu   sync.Mutex
@@ -52,7 +52,8 @@ func (l *branchLog) RegisterBranch(ctx context.Context, r rm.Registration) (int6
 	return id, err
 }
 
-// locked lists the rows as in "a1 a2 o1", once for each branch.
+// locked lists the rows that the transaction in ctx has locked by reading, such as "a1 a2 o1". Each entry is the
+// table's first letter and a key. A row appears once for each branch that locked it.
 func (l *branchLog) locked(ctx context.Context) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,7 +108,7 @@ func openBank(t testing.TB, p place, address string) *bank {
 	return b
 }
 
-// begin returns the context of a new global transaction, and what rolls it back.
+// begin returns the context of a new global transaction, and a function that rolls the transaction back.
 func (b *bank) begin(t *testing.T) (context.Context, func()) {
 	tx, err := b.tm.Begin(t.Context(), tm.Options{Name: "bank", Timeout: patience})
 	require.NoError(t, err)
@@ -128,7 +129,7 @@ func run(ctx context.Context, t *testing.T, q querier, statement string) {
 	require.NoError(t, err, statement)
 }
 
-// resultOf returns the rows, or the error, as a text.
+// resultOf formats the result of a query, or its error, as a string.
 func resultOf(rows *sql.Rows, err error) string {
 	if err != nil {
 		return err.Error()
@@ -154,7 +155,8 @@ func resultOf(rows *sql.Rows, err error) string {
 
 const refused = "refused"
 
-// queries have the arguments 1, 2 and so on. drivers is empty for all.
+// queries lists test queries and the rows that each must lock. The placeholders get the arguments 1, 2 and so on. An
+// empty drivers field means all drivers.
 var queries = []struct{ text, locks, drivers string }{
 	{"SELECT * FROM account WHERE account.id = ? ORDER BY account.id LIMIT ?", "a1", ""},
 	{"-- name: Get\nSELECT n FROM account a WHERE code = ? -- why", "a1", ""},
@@ -201,7 +203,7 @@ var queries = []struct{ text, locks, drivers string }{
 	{"SET @n = (SELECT n FROM account WHERE id = 1)", refused, "mysql"},
 }
 
-// createFunctions makes those that the queries call.
+// createFunctions creates the stored functions that the test queries call.
 func (b *bank) createFunctions(t *testing.T) {
 	if form := map[string]string{"mysql": "READS SQL DATA RETURN %s", "pgx": "STABLE LANGUAGE sql AS 'SELECT %s'"}[b.driver]; form != "" {
 		for _, f := range [][2]string{{"twice(x INT)", "2 * x"}, {"richest()", "(SELECT MAX(n) FROM account)"}, {"wrapped()", "richest()"}} {
@@ -218,7 +220,7 @@ func (b *bank) withArguments(text string) (string, []any) {
 	return text, args
 }
 
-// A query gives the result that it gives without LockReads, and locks its rows once, however it is run.
+// However a query is run, it returns the same result as without LockReads, and locks each of its rows once.
 func TestQueriesLockTheirRows(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		b.createFunctions(t)
@@ -280,7 +282,7 @@ func TestWritesLockWhatTheyRead(t *testing.T) {
 	})
 }
 
-// ways are those in which a program may run a query.
+// ways returns, by name, a function for each way in which a program can run the query.
 func (b *bank) ways(t *testing.T, text string, args []any) map[string]func(context.Context) string {
 	inTx := func(begin, ctx context.Context, o sql.TxOptions, before ...string) string {
 		tx, err := b.db.BeginTx(begin, &o)
@@ -312,7 +314,7 @@ func (b *bank) ways(t *testing.T, text string, args []any) map[string]func(conte
 	}
 }
 
-// A reader queues without standing in the way of the rollback, and does not see what that takes back.
+// A reader queues for the row without blocking the writer's rollback, and does not see the change that is rolled back.
 func TestAReadWaitsForARollback(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		const change = "UPDATE account SET n = 7 WHERE id = 3"
@@ -333,7 +335,7 @@ func TestAReadWaitsForARollback(t *testing.T) {
 					run(writer, t, b.usual, statement)
 				}
 				reader, end := b.begin(t)
-				if b.driver == "sqlite" && way == "after a snapshot" { // it has the whole file, and so cannot wait
+				if b.driver == "sqlite" && way == "after a snapshot" { // the reader has locked the whole file, so it cannot wait
 					assert.Contains(t, query(reader), "lock conflict")
 					rollBack()
 				} else {
@@ -349,7 +351,7 @@ func TestAReadWaitsForARollback(t *testing.T) {
 	})
 }
 
-// What the reference says remains: a condition is not locked.
+// LockReads locks rows, not conditions, so phantom reads remain possible, as the reference manual says.
 func TestPhantomsRemainUnderLockReads(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		const count = "SELECT count(*) FROM account WHERE owner = 2"
@@ -436,7 +438,8 @@ func TestLockReadsOnPostgreSQL(t *testing.T) {
 
 var errStale = errors.New("the version has changed")
 
-// deposit is optimistic locking: it reads an account, and returns what writes it back with more in it.
+// deposit uses optimistic locking. It reads an account, and returns a function that writes the increased balance if the
+// version is unchanged.
 func deposit(ctx context.Context, q querier, where string, amount int) (write func() error) {
 	var id, n, version int
 	err := q.QueryRowContext(ctx, "SELECT id, n, version FROM account WHERE "+where).Scan(&id, &n, &version)
@@ -455,7 +458,8 @@ func deposit(ctx context.Context, q querier, where string, amount int) (write fu
 	}
 }
 
-// The warning in the AT guide: a rollback frees a version number, and the next writer uses it again.
+// This test demonstrates a warning in the AT guide: a rollback restores an old version number, and the next writer uses
+// the rolled-back number again.
 func TestAVersionColumnFailsWithoutLockReads(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		first, rollBack := b.begin(t)
@@ -472,7 +476,8 @@ func TestAVersionColumnFailsWithoutLockReads(t *testing.T) {
 	})
 }
 
-// deposits has each worker make so many to five accounts. Every fifth is large, and rolled back.
+// deposits starts workers that each make a number of deposits to five accounts. Every fifth deposit is large, and is
+// rolled back. A deposit that fails with the error retry is repeated.
 func (b *bank) deposits(t testing.TB, db *sql.DB, workers, each int, retry error) {
 	var all sync.WaitGroup
 	for w := range workers {

@@ -23,7 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// replica opens the database under preset 2, with a client of its own.
+// replica opens the database under preset 2 with a separate client, as another replica of the service would.
 func (b *bank) replica(t *testing.T) *sql.DB {
 	db, err := datasource.Open(t.Context(), numberedRM(t, b.nodes[0], 2), datasource.Config{Driver: b.driver, DSN: b.dsn, LockWait: patience})
 	require.NoError(t, err)
@@ -42,7 +42,8 @@ const (
 	upsertSame = "INSERT INTO wallet VALUES (#, #, 101, 0, 0, 0) {upsert} "
 )
 
-// overwrite is a case in which a transaction reads, another commits a change, and the first writes on another replica.
+// overwrite is a test case: one transaction reads, a second transaction commits a change, and the first then writes
+// through another replica.
 type overwrite struct {
 	read, other, write string
 	refused            bool
@@ -51,14 +52,14 @@ type overwrite struct {
 var overwrites = []overwrite{
 	{load, "", save, false},
 	{load, "", increment + ";" + load + ";" + save + ";" + increment + ";" + save, false},
-	{load, increment, save, true}, // although the row has that very value
+	{load, increment, save, true}, // refused although the row already has the value being saved
 	{load, increment, "UPDATE wallet SET n = 100, note = 1 WHERE id = #", true},
 	{load, increment, "UPDATE wallet SET n = 101, version = version + 1 WHERE code = #", true},
 	{load, increment, "UPDATE wallet SET n = CASE WHEN id > 0 THEN 101 ELSE n END WHERE id = #", true},
 	{load, increment, "DELETE FROM wallet WHERE id = #", true},
 	{load, increment, upsertSame + "n = {new}", true},
 	{load, increment, increment + ";" + save, true},
-	{load, increment, load + ";" + save, true}, // it may save the result of either query
+	{load, increment, load + ";" + save, true}, // the saved value could come from either query
 	{load, increment, "SELECT id FROM wallet WHERE id = # FOR UPDATE;" + save, true},
 	{"SELECT DISTINCT n FROM wallet WHERE code = #", increment, save, true},
 	{"SELECT w.n FROM pg_fees LEFT JOIN wallet w ON w.code = #", increment, save, true},
@@ -68,7 +69,7 @@ var overwrites = []overwrite{
 	{load, "UPDATE wallet SET n = 5, note = 1 WHERE id = #", load + ";UPDATE wallet SET n = 101, note = 2 WHERE id = # AND note = 1", true},
 	{"SELECT n FROM wallet WHERE code = #", "DELETE FROM wallet WHERE id = #;INSERT INTO wallet VALUES (#0, #, 5, 0, 0, 0)", "UPDATE wallet SET n = 101 WHERE code = #", true},
 
-	// These replace no value that the transaction has read before its change.
+	// These writes replace no value that has changed since the transaction read it.
 	{load, increment, "UPDATE wallet SET n = n - 1, updated_at = 2 WHERE id = #", false},
 	{load, increment, upsertSame + "n = wallet.n + {new}", false},
 	{load, increment, "UPDATE wallet SET note = 1 WHERE id = #", false},
@@ -95,7 +96,7 @@ var overwrites = []overwrite{
 
 const createWallet = "CREATE TABLE wallet (id INT PRIMARY KEY, code INT UNIQUE, n INT, note INT, version INT, updated_at INT)"
 
-// newWallet inserts a row, and returns the function that fills in statements about it.
+// newWallet inserts a row, and returns a function that fills in a statement's placeholders for that row.
 func (b *bank) newWallet(t *testing.T, id int) func(string) string {
 	words := []string{"#", fmt.Sprint(id), "{upsert}", "ON CONFLICT (id) DO UPDATE SET", "{new}", "excluded.n"}
 	if b.driver == "mysql" {
@@ -225,7 +226,7 @@ func TestReadersQueueForARowThatTheyUsuallySave(t *testing.T) {
 		}
 		n := 100
 		for way, query := range b.writableWays(t, load) {
-			if b.driver == "pgx" && way == "later, repeatable read" { // it cannot see the newer value
+			if b.driver == "pgx" && way == "later, repeatable read" { // its snapshot hides the newer value
 				continue
 			}
 			first := b.hold(t)
@@ -273,7 +274,7 @@ func TestNoDepositIsLostUnderPreset2(t *testing.T) {
 	})
 }
 
-// The initiator sees only that a call has failed, so the coordinator must tell it why.
+// The initiator sees only that a call has failed, so the coordinator must report that a conflict was the cause.
 func TestAConflictInACalledServiceIsRetried(t *testing.T) {
 	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	b.useNumbered(t, 2, datasource.Config{LockWait: 20 * time.Millisecond})
@@ -281,7 +282,7 @@ func TestAConflictInACalledServiceIsRetried(t *testing.T) {
 	for statement, attempts := range map[string]int{
 		"UPDATE account SET n = 0 WHERE id = 1":      2,
 		"SELECT n FROM account WHERE id = 2":         2,
-		"SELECT count(*) FROM account WHERE n < 300": 1, // which goes on after its wait
+		"SELECT count(*) FROM account WHERE n < 300": 1, // this query continues after its wait
 	} {
 		err := b.tm.Run(t.Context(), tm.Options{Retries: 1}, func(ctx context.Context) error {
 			attempts--
@@ -296,7 +297,8 @@ func TestAConflictInACalledServiceIsRetried(t *testing.T) {
 	}
 }
 
-// afterMemoryIsLost reads a row, has lose take the coordinator's memory of that, and goes on with the transaction.
+// afterMemoryIsLost reads a row, calls lose to destroy the coordinator's record of that read, and then continues the
+// transaction.
 func (b *bank) afterMemoryIsLost(t *testing.T, lose func()) {
 	b.usePreset2(t)
 	saver := b.replica(t)

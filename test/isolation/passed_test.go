@@ -17,8 +17,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// pass does what Java's @Transactional does: it has the item in the database when a sale gets its turn, and registers
-// first. It holds the global lock until the sale has let go of the row.
+// barge takes the item's global lock ahead of a sale, as a Java @Transactional method does. It has the row locked in
+// the database when the sale gets its grant, and registers its branch first. It holds the global lock until the sale
+// has released the row in the database. It returns the sale's error.
 func (s *shop) pass(t *testing.T, passed sale) error {
 	c := s.services[0].client
 	db := s.services[0].dbs[0]
@@ -57,7 +58,7 @@ func TestAFirstStatementThatIsPassedQueuesAgain(t *testing.T) {
 	require.Equal(t, 1, s.sold(t))
 
 	s = open()
-	_ = s.pass(t, inTx(0, sell)) // the data source learns that there are such writers
+	_ = s.pass(t, inTx(0, sell)) // the data source learns that some writers barge
 	before := s.sold(t)
 	require.NoError(t, s.pass(t, inTx(0, sell)))
 	require.Equal(t, before+1, s.sold(t))

@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// warnings collects those of queries that lock nothing.
+// warnings collects the log lines about queries that are not locked or not fully checked.
 type warnings struct {
 	mu    sync.Mutex
 	lines []string
@@ -54,7 +54,7 @@ func numberedRM(t *testing.T, address string, preset int) rm.Coordinator {
 	return c.RM()
 }
 
-// usePreset replaces db by a data source that has only preset 1 and cfg.
+// usePreset replaces b.db with a data source that is configured only by preset 1 and cfg.
 func (b *bank) usePreset(t *testing.T, cfg datasource.Config) *warnings {
 	return b.useNumbered(t, 1, cfg)
 }
@@ -74,7 +74,8 @@ func (b *bank) useNumbered(t *testing.T, preset int, cfg datasource.Config) *war
 	return w
 }
 
-// writableWays run a query in autocommit mode, and as the first and as a later statement of a local transaction.
+// writableWays returns functions that run a query in autocommit mode, as the first statement of a local transaction,
+// and as a later statement.
 func (b *bank) writableWays(t *testing.T, text string, args ...any) map[string]func(context.Context) string {
 	inTx := func(level sql.IsolationLevel, later bool) func(context.Context) string {
 		return func(ctx context.Context) string {
@@ -193,7 +194,7 @@ func TestThePresetsReadsWaitForARollback(t *testing.T) {
 				run(writer, t, b.usual, "UPDATE account SET n = 7 WHERE id = 3")
 				reader, end := b.begin(t)
 				read := make(chan string, 1)
-				if b.driver == "pgx" && way == "later, repeatable read" { // its snapshot has the 7
+				if b.driver == "pgx" && way == "later, repeatable read" { // its snapshot contains the dirty value 7
 					rollBack()
 					end()
 					continue
@@ -217,7 +218,8 @@ func TestNoDepositIsLostUnderThePreset(t *testing.T) {
 	})
 }
 
-// impatient bounds what would otherwise wait for its own transaction.
+// withShortTimeout adds a timeout to ctx, so that a statement that waits for its own transaction fails instead of
+// hanging.
 func impatient(t *testing.T, ctx context.Context) context.Context {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	t.Cleanup(cancel)
@@ -326,7 +328,7 @@ func TestThePresetRunsQueriesAfterTheEndAndBeyondTheLimits(t *testing.T) {
 	require.Empty(t, w.take())
 }
 
-// The query fails at its last row, so only a stream can return the rows before that.
+// The query fails at its last row, so the earlier rows arrive only if the result is streamed.
 func TestThePresetStreamsALargeResult(t *testing.T) {
 	const rows, query = 100_100, "SELECT 1 / (100101 - g) FROM pg_fees, generate_series(1, 100101) AS g"
 	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
@@ -380,7 +382,8 @@ func TestThePresetFailsAnAnswerThatIsNotDecided(t *testing.T) {
 	})
 }
 
-// unproving is a coordinator that knows who holds a row, but not since when it is free.
+// coordinatorWithoutProofs is a coordinator that knows which transaction holds a row, but not how long a row has been
+// free.
 type unproving struct{ rm.Coordinator }
 
 func TestThePresetKeepsAnswersThatNobodyCanProve(t *testing.T) {

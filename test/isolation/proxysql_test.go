@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// splittingConn models ProxySQL with a rule that sends SELECT to the readers: after a SET with a variable, it rejects such
-// queries outside of transactions.
+// splittingConn models ProxySQL with a rule that routes SELECT to read replicas. After a SET with a variable, it
+// rejects every SELECT outside of a transaction.
 type splittingConn struct {
 	net.Conn
 	rejected      *atomic.Int32

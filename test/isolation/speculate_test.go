@@ -18,13 +18,14 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A first statement runs while its reservation is under way, so it may wait in the database and not in the queue.
+// A first statement runs while its reservation is still in flight, so it may wait in the database instead of the lock
+// queue.
 func TestADeadlockThroughABlockedFirstStatementIsDetected(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, s *shop) {
 		manager := s.services[0].client.TM()
 		db := s.services[0].dbs[0]
 		for i, c := range []struct{ before, after string }{{"", "SELECT 1"}, {"CREATE TEMPORARY TABLE own (n INT)", "DROP TABLE own"}} {
-			victim := start(t, s.nodes[0], []place{s.place}, datasource.Config{LockWait: patience}) // which knows of no earlier conflict
+			victim := start(t, s.nodes[0], []place{s.place}, datasource.Config{LockWait: patience}) // a new service has seen no earlier conflict
 			conn, err := victim.dbs[0].Conn(t.Context())
 			require.NoError(t, err)
 			if c.before != "" {
@@ -90,7 +91,8 @@ func TestAFirstStatementSeesARollbackThatPrecedesItsReservation(t *testing.T) {
 	require.Equal(t, 1, s.sold(t))
 }
 
-// Otherwise it would lock one row while it waits for the other, and deadlock with a holder that goes on to the first.
+// A first statement with several rows must wait before it takes any database lock. Otherwise it would lock one row
+// while it waits for the second, and deadlock with a holder that needs the first row next.
 func TestAFirstStatementOfSeveralRowsWaitsWithoutLocks(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, s *shop) {
 		manager := s.services[0].client.TM()

@@ -25,7 +25,8 @@ const (
 // literal is a key that is written into the statement instead of being passed as an argument.
 type literal string
 
-// insertOnly is a key that names its row in an INSERT but not in a WHERE clause, for example because the column rounds it.
+// insertOnly is a key that identifies its row in an INSERT but not in a WHERE clause, for example because the column
+// rounds it.
 type insertOnly struct{ key any }
 
 var (
@@ -143,8 +144,8 @@ func (r *rivals) mustExec(exec execFunc, statement string) {
 	require.NoError(r, err, statement)
 }
 
-// claimAfterRollback runs hold in one transaction and claim in another. It rolls the first back as soon as the second
-// waits, and expects claim to affect one row.
+// claimAfterRollback runs the statement hold in one transaction, and the statement claim in a second. It rolls the
+// first transaction back as soon as the second waits, and expects claim to affect one row.
 func (r *rivals) claimAfterRollback(t *testing.T, exec execFunc, hold, claim string, args ...any) {
 	holder, claimant := r.begin(), r.begin()
 	defer func() {
@@ -207,7 +208,7 @@ func TestAKeyThatCannotBeConvertedKeepsTheStatementsResult(t *testing.T) {
 	})
 }
 
-// An INSERT would round or cut these keys, but in a WHERE they match no row.
+// An INSERT would round or truncate these keys, but in a WHERE clause they match no row.
 func TestAKeyThatMatchesNoRowDoesNotWaitForItsNeighbour(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
 		cases := [][3]string{{"VARCHAR(6)", "'SAVE10'", "'SAVE100'"}, {"CHAR(2)", "'US'", "'USA'"}, {"DECIMAL(10,2)", "1.5", "'1.499'"}, {"INT", "2", "1.5"}}
@@ -229,7 +230,8 @@ func TestAKeyThatMatchesNoRowDoesNotWaitForItsNeighbour(t *testing.T) {
 	})
 }
 
-// Release 0.5.0 locks a missing row under the query's spelling, and must meet this release during a rolling upgrade.
+// Release 0.5.0 locks a missing row under the key's spelling in the query. During a rolling upgrade, its locks must
+// conflict with the locks of this release.
 func TestAMissingRowIsLockedInBothSpellings(t *testing.T) {
 	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "CREATE TABLE u (k UUID PRIMARY KEY)")

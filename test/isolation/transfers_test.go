@@ -17,9 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Many transactions change a few rows of three databases, and some of them roll back. In the
-// end each row has exactly the changes that were committed: none is lost, and no rollback has
-// taken one back or left one.
+// Many transactions change a few rows in three databases, and some of them roll back. In the end, each row must have
+// exactly the committed changes: no committed change is lost or undone, and no rolled-back change remains.
 func TestNoUpdateIsLost(t *testing.T) {
 	const workers, each, rows = 6, 8, 2
 	all := places(t, "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (0, 0), (1, 0)")
@@ -63,7 +62,7 @@ func TestNoUpdateIsLost(t *testing.T) {
 		})
 	}
 	done.Wait()
-	require.Eventually(t, func() bool { // the last rollbacks may go on
+	require.Eventually(t, func() bool { // the last rollbacks may still be running
 		var got [3][rows]int
 		for db := range got {
 			for row := range got[db] {

@@ -68,7 +68,8 @@ func autocommit(statement string) sale {
 	}
 }
 
-// inTx runs statements in one local transaction. NEXT stands for one more than what the last SELECT has read.
+// inTx returns a sale that runs statements in one local transaction. The word NEXT in a statement is replaced by the
+// result of the last SELECT plus one.
 func inTx(level sql.IsolationLevel, statements ...string) sale {
 	return func(ctx context.Context, db *sql.DB) error {
 		tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
@@ -95,7 +96,8 @@ func (s *shop) sold(t *testing.T) (n int) {
 	return n
 }
 
-// rush has callers order at once, without retries. Every third order is declined; no other may fail or be lost.
+// rush makes several callers order concurrently, without retries. Every third order is declined. No other order may
+// fail or be lost.
 func (s *shop) rush(t *testing.T, sales ...sale) {
 	const callers, orders = 6, 3
 	before := s.sold(t)
@@ -156,7 +158,7 @@ func TestWritersOfAHotRowTakeTurns(t *testing.T) {
 		if s.driver == "pgx" {
 			join = "UPDATE item SET sold = sold + 1 FROM tally WHERE tally.id = item.id"
 		}
-		// After another statement, the transaction cannot begin again.
+		// These statements follow another statement, so the local transaction is no longer restartable.
 		for name, statements := range map[string][]string{
 			"by key":            {sell},
 			"by a condition":    {byKind},
@@ -215,7 +217,7 @@ func (s *shop) awaitWaiting(t *testing.T, x string) {
 	}, patience, 5*time.Millisecond)
 }
 
-// Plain inserts reserve nothing, so only the database sees their deadlock.
+// Plain inserts make no reservation, so only the database can detect their deadlock.
 func TestDeadlocksAreRetried(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, s *shop) {
 		for _, statement := range []string{"UPDATE item SET sold = 0 WHERE id = %d", "INSERT INTO tally VALUES (1%d, 0)"} {
@@ -237,6 +239,7 @@ func TestDeadlocksAreRetried(t *testing.T) {
 							defer func() { _ = tx.Rollback() }()
 							_, err = tx.ExecContext(ctx, fmt.Sprintf(statement, ids[0]))
 						}
+						// Both transactions must reach this barrier, even if the first statement has failed.
 						halfway.Done()
 						halfway.Wait()
 						if err == nil {
@@ -256,7 +259,7 @@ func TestDeadlocksAreRetried(t *testing.T) {
 	})
 }
 
-// twoOn starts two nodes on a store.
+// startTwoNodes starts two coordinator nodes that share a store, and returns their addresses.
 func twoOn(t *testing.T, store []string) []string {
 	return []string{testenv.Qiao(t, store...).Address(), testenv.Qiao(t, store...).Address()}
 }
@@ -282,7 +285,7 @@ func (s *service) reserve(t *testing.T, holder, row string, wait time.Duration) 
 	return s.client.RM().(rm.LockReserver).ReserveLocks(t.Context(), r)
 }
 
-// awaitOneQueue waits until the nodes have found each other.
+// awaitOneQueue waits until the nodes have found each other, and so use one lock queue.
 func (s *shop) awaitOneQueue(t *testing.T) {
 	require.Eventually(t, func() bool {
 		row := fmt.Sprint(time.Now().UnixNano())

@@ -20,13 +20,13 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// patience ends what hangs.
+// patience is the timeout after which a hanging test fails.
 const patience = 2 * time.Minute
 
-// place is one database, without and with global transactions.
+// testDatabase describes how to open one database, with or without global transactions.
 type place struct{ name, driver, dsn string }
 
-// places are two SQLite files and a database on MariaDB, each with the tables.
+// createDatabases creates two SQLite files and a MariaDB database, and runs the statements in tables on each.
 func places(t *testing.T, tables ...string) []place {
 	t.Helper()
 	all := []place{{"SQLite 1", "sqlite", testenv.SQLite(t)}, {"SQLite 2", "sqlite", testenv.SQLite(t)}, {"MariaDB", "mysql", testenv.MariaDB(t)}}
@@ -36,7 +36,7 @@ func places(t *testing.T, tables ...string) []place {
 	return all
 }
 
-// create makes the undo table and runs the statements.
+// create creates the undo table and runs the statements.
 func (p place) create(t testing.TB, tables ...string) {
 	t.Helper()
 	db, err := sql.Open(p.driver, p.dsn)

@@ -38,10 +38,11 @@ import (
 
 const version = "v1.70.0"
 
-// patience ends a test that hangs.
+// patience is the timeout after which a hanging test fails.
 const patience = time.Minute
 
-// program is Jaeger, which is compiled the first time: in its own module, whose go.mod decides about the libraries.
+// program returns the path of the Jaeger binary, and compiles it on first use. Jaeger is built in its own module, so
+// that its own go.mod selects the library versions.
 func program(t *testing.T) string {
 	t.Helper()
 	dir, err := testenv.Cached("jaeger", []byte(version), func(dir string) error {
@@ -62,7 +63,7 @@ func program(t *testing.T) string {
 	return filepath.Join(dir, "jaeger")
 }
 
-// start returns where Jaeger takes spans over OTLP, and where it shows them.
+// start starts Jaeger, and returns the addresses of its OTLP receiver and its query API.
 func start(t *testing.T) (otlp, query string) {
 	t.Helper()
 	free := func() string { return testenv.FreeAddress(t) }
@@ -78,7 +79,7 @@ func start(t *testing.T) (otlp, query string) {
 	return otlp, query
 }
 
-// span is one as Jaeger shows it.
+// span is a span as Jaeger's query API returns it.
 type span struct {
 	OperationName string
 	Tags          []struct {
@@ -87,7 +88,7 @@ type span struct {
 	}
 }
 
-// shown are the spans of a trace.
+// shown fetches the spans of a trace from Jaeger's query API.
 func shown(query, trace string) ([]span, error) {
 	answer, err := http.Get("http://" + query + "/api/traces/" + trace)
 	if err != nil {
@@ -101,7 +102,7 @@ func shown(query, trace string) ([]span, error) {
 	return found.Data[0].Spans, nil
 }
 
-// database has an account of 100 in a global transaction.
+// database returns a data source for global transactions, on a database that has one account with a balance of 100.
 func database(t *testing.T, c *client.Client) *sql.DB {
 	t.Helper()
 	dsn := "file:" + filepath.Join(t.TempDir(), "bank.db") + "?_pragma=busy_timeout(10000)"
@@ -117,7 +118,7 @@ func database(t *testing.T, c *client.Client) *sql.DB {
 	return db
 }
 
-// A request, its global transaction, the work of another service and phase two are one trace.
+// A request, its global transaction, the work of another service and phase two must all belong to one trace.
 func TestOneTrace(t *testing.T) {
 	otlp, query := start(t)
 	exporter, err := otlptracehttp.New(t.Context(), otlptracehttp.WithEndpoint(otlp), otlptracehttp.WithInsecure())
@@ -131,7 +132,7 @@ func TestOneTrace(t *testing.T) {
 	t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
 	east, west := database(t, c), database(t, c)
 	const move = "UPDATE account SET balance = balance + ? WHERE owner = 'ann'"
-	var w3c propagation.TraceContext // what otelhttp does for both ends
+	var w3c propagation.TraceContext // propagates the trace at both ends, as otelhttp would
 	service := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, err := west.ExecContext(w3c.Extract(r.Context(), propagation.HeaderCarrier(r.Header)), move, 70)
 		assert.NoError(t, err)

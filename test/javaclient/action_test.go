@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// place is what Java's try adds to its context.
+// place is the value that Java's try adds to the action's context.
 type place struct {
 	Shelf int `json:"shelf"`
 }
@@ -36,7 +36,7 @@ type goods struct {
 	Place *place `json:"place,omitempty"`
 }
 
-// goActions is a Go process of the Java client's application.
+// goActions is a Go process that belongs to the same application as the Java client.
 type goActions struct {
 	client  *client.Client
 	reserve *tcc.Handle[goods]
@@ -77,7 +77,7 @@ func startGoActions(t *testing.T, address string) *goActions {
 	return a
 }
 
-// saw returns the events since the last call.
+// takeEvents returns the events since the last call.
 func (a *goActions) saw() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -86,8 +86,8 @@ func (a *goActions) saw() []string {
 	return events
 }
 
-// testActions: a Java transaction manager drives Go actions, a Go one Java's, and each
-// language ends branches that the other has begun.
+// testActions checks that a Java transaction manager can drive Go actions, and the other way round. It also checks that
+// each language can end branches that the other has begun.
 func testActions(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 	java.Must(javapeer.Command{"op": "annotated"})
 	t.Run("Java drives Go", func(t *testing.T) { testJavaDrivesGo(t, tc, java) })
@@ -97,7 +97,7 @@ func testActions(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 	t.Run("Go ends what Java began", func(t *testing.T) { testGoEnds(t, tc, java) }) // kills Java
 }
 
-// both has a Go process reserve and book in a transaction.
+// reserveAndBook calls both Go actions in the global transaction x.
 func (a *goActions) both(t *testing.T, x string) {
 	t.Helper()
 	ctx := xid.NewContext(t.Context(), x)
@@ -120,7 +120,7 @@ func testJavaDrivesGo(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer
 	assert.Equal(t, []string{"reserve 2 hat", "book 1 trip", "unbook 1 trip", "give back 2 hat"}, a.saw())
 }
 
-// inJava has the Java client reserve and book in a transaction.
+// reserveAndBookInJava makes the Java client call both of its actions in the global transaction x.
 func inJava(java *javapeer.Peer, x string) error {
 	for name, item := range map[string]string{"reserve": "coat", "book": "room"} {
 		if answer := java.Do(javapeer.Command{"op": "annotated-call", "xid": x, "name": name, "item": item, "count": 1 << 40}); answer.Error != "" {
@@ -165,8 +165,8 @@ func testJavaEnds(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 	}
 }
 
-// testOneFence: both languages serve one fenced action on one database, and each
-// ends the tries of the other by its records.
+// testOneFence makes both languages serve one fenced action on one database. Each language must be able to end a branch
+// from the fence record that the other language's try has written.
 func testOneFence(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 	url, db := database(t, testenv.MariaDB(t))
 	java.Must(javapeer.Command{"op": "resource", "name": "shared-fence", "fence": url})
@@ -202,8 +202,7 @@ func testOneFence(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 	require.Eventually(t, func() bool { return status(x) == 2 }, patience, 50*time.Millisecond, "Java confirms what Go tried")
 	assert.Equal(t, 101, accounts(t, db)["ann"], "Go's confirm was not asked")
 
-	// The orders for a branch of Java's go to Java while that lives, so Go's fence
-	// is asked without one.
+	// Phase-two requests for a Java branch go to Java as long as it is running. So the test calls Go's fence directly.
 	x = begin(java)
 	id := java.Must(javapeer.Command{"op": "try", "xid": x, "name": "shared-fence", "fenced": true}).Branch
 	b := rm.Branch{XID: x, ID: id, Type: protocol.TypeTCC, ResourceID: "shared-fence"}

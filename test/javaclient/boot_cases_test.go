@@ -9,28 +9,29 @@ import (
 	"strings"
 )
 
-// undoer says who may undo a record that Go has written.
+// undoer says which languages can roll back an undo record that Go has written.
 type undoer int
 
 const (
+	// javaToo means that both Go and Java can roll the record back.
 	javaToo undoer = iota
-	// javaInZone: Java too, if JavaZone is set.
+	// javaInZone means that Java can roll the record back only if JavaZone is set.
 	javaInZone
 	goOnly
 )
 
-// change is one branch on tables of its own, whose names begin with "@t".
+// change is a test case: one branch that works on tables of its own, whose names begin with the placeholder "@t".
 type change struct {
 	name              string
 	setup, statements []string
-	// query shows all that the branch changes.
+	// query selects all the data that the branch changes.
 	query string
 	by    undoer
-	// server is the only one that has the case, if not empty.
+	// server, if not empty, is the only database server on which the case runs.
 	server string
 }
 
-// ofColumn inserts, deletes and updates rows with the values of a column.
+// columnChange returns a change that inserts, deletes and updates rows with the values of c.
 func ofColumn(c column) change {
 	return change{
 		name: c.name, by: c.by, statements: c.changes("@t"), query: c.shown("@t"),
@@ -38,12 +39,12 @@ func ofColumn(c column) change {
 	}
 }
 
-// ofPostgres is ofColumn for a type of PostgreSQL.
+// postgresColumnChange is like columnChange, for a PostgreSQL type.
 func ofPostgres(by undoer, declared string, values ...string) change {
 	return ofColumn(column{name: declared + " " + values[0], declared: declared, values: values, change: values[0], show: "v::text", by: by})
 }
 
-// ofKey updates, deletes and inserts a row, each with one of the keys.
+// keyChange returns a change that updates one row, deletes one and inserts one, with the given primary keys.
 func ofKey(by undoer, declared, updated, deleted, inserted string) change {
 	return ofTable(by, "key "+declared+" "+inserted, "k "+declared+" PRIMARY KEY, v INT", fmt.Sprintf("(%s, 1), (%s, 2)", updated, deleted),
 		"UPDATE @t SET v = 9 WHERE v = 1", "DELETE FROM @t WHERE v = 2", "INSERT INTO @t VALUES ("+inserted+", 3)")
@@ -56,13 +57,13 @@ func ofTable(by undoer, name, columns, rows string, statements ...string) change
 	}
 }
 
-// with adds to the setup.
+// with appends statements to the setup.
 func (c change) with(statements ...string) change {
 	c.setup = append(c.setup, statements...)
 	return c
 }
 
-// after precedes the setup.
+// after puts statement at the start of the setup.
 func (c change) after(statement string) change {
 	c.setup = append([]string{statement}, c.setup...)
 	return c
@@ -73,7 +74,7 @@ func (c change) on(server string) change {
 	return c
 }
 
-// named gives the tables their names.
+// named replaces the placeholder "@t" with table in all statements.
 func (c change) named(table string) change {
 	rename := func(texts []string) (all []string) {
 		for _, text := range texts {
@@ -151,7 +152,7 @@ func mysqlChanges() []change {
 	)
 }
 
-// mariaDBChanges are for MariaDB's own driver.
+// mariaDBChanges returns the MySQL cases, adjusted for MariaDB's own JDBC driver, which misreads some types.
 func mariaDBChanges() []change {
 	misread := regexp.MustCompile(`TINYINT|BOOLEAN|SMALLINT|ENUM|SET\(|GEOMETRY|POINT|DATETIME|v BIGINT UNSIGNED`)
 	all := mysqlChanges()
@@ -163,7 +164,7 @@ func mariaDBChanges() []change {
 	return all
 }
 
-// recentColumns lack the early dates of those in columns.
+// recentColumns are the date and time types of the variable columns, without the early dates.
 var recentColumns = []column{
 	{name: "recent date", declared: "DATE", values: []string{"'1970-01-01'", "'1990-07-02'", "'9999-12-31'"}, change: "'2000-01-01'", by: javaInZone},
 	{name: "recent datetime(6)", declared: "DATETIME(6)", values: []string{"'2024-05-06 07:08:09.123456'"}, change: "'2000-01-01 00:00:00.000001'", by: javaInZone},
@@ -201,8 +202,8 @@ func postgresChanges() []change {
 		ofPostgres(goOnly, "TIME", "'24:00'"),
 		ofPostgres(goOnly, "TIMETZ", "'13:14:15+02'"),
 		ofPostgres(javaInZone, "TIMESTAMP", "'2024-05-06 07:08:09.123456'", "'1970-01-01 00:00:00.000001'", "'9999-12-31 23:59:59'"),
-		ofPostgres(goOnly, "TIMESTAMP", "'1990-04-15 02:30'"), // skipped in javaZone
-		ofPostgres(goOnly, "TIMESTAMP", "'1990-09-16 01:30'"), // repeated there
+		ofPostgres(goOnly, "TIMESTAMP", "'1990-04-15 02:30'"), // daylight saving time skips this time in javaZone
+		ofPostgres(goOnly, "TIMESTAMP", "'1990-09-16 01:30'"), // this time occurs twice in javaZone
 		ofPostgres(javaToo, "TIMESTAMPTZ", "'2024-05-06 07:08:09.123456+02'", "'1990-09-15 16:30Z'", "'1990-09-15 17:30Z'", "'9999-12-31 23:59:59Z'"),
 		ofPostgres(goOnly, "TIMESTAMPTZ", "'0001-01-01Z'"),
 		ofPostgres(goOnly, "INTERVAL", "'1 year -3 days 04:05:06.789'"),

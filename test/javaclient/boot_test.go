@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// eachBootVersion runs a test for the latest Seata, and in the long form for the one before it.
+// eachBootVersion runs a test with the latest Seata version, and with -long also with the previous version.
 func eachBootVersion(t *testing.T, test func(t *testing.T, version string)) {
 	t.Parallel()
 	testenv.NeedJava(t)
@@ -57,7 +57,7 @@ func startBoot(t *testing.T, tc *testenv.Coordinator, version, mode string, data
 	}
 }
 
-// TestSpringBootUndoesOnlyWhatItRestores is the evidence for the lists in datasource/undo/java.go.
+// TestSpringBootUndoesOnlyWhatItRestores verifies the lists in datasource/undo/java.go against a real Java service.
 func TestSpringBootUndoesOnlyWhatItRestores(t *testing.T) {
 	eachBootVersion(t, func(t *testing.T, version string) {
 		pg, my, maria := new(mixed), &mixed{dsn: testenv.MySQL(t)}, &mixed{dsn: testenv.MariaDB(t)}
@@ -111,7 +111,8 @@ func (m *mixed) testChanges(t *testing.T, server string, changes []change) {
 	}
 }
 
-// testChange asks Java to undo Go's branch. It must restore the rows, or else leave all to Go.
+// testChange asks Java to roll back a branch of Go. If javaMay is true, Java must restore the rows. Otherwise it must
+// change nothing, and leave the rollback to Go.
 func (m *mixed) testChange(t *testing.T, c change, javaMay bool) {
 	execAll(t, m.plain, c.setup...)
 	before, x := m.dump(t, c.query), begin(m.java)

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// The coordinator has its default settings, and a deferred foreign key refuses Java's order at PREPARE.
+// The coordinator has its default settings, and Java's insert of an order violates a deferred foreign key at PREPARE.
 func TestAFailedXABranchOfSpringBoot(t *testing.T) {
 	eachBootVersion(t, func(t *testing.T, version string) {
 		// Each case has its own pool: after an XA branch, Java may get a connection that it cannot use.

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Go debits an account, and Java inserts an order that a deferred foreign key refuses at PREPARE.
+// Go debits an account, and Java inserts an order that violates a deferred foreign key at PREPARE.
 func TestSpringBootFailsToPrepare(t *testing.T) {
 	eachBootVersion(t, func(t *testing.T, version string) {
 		// Each case has its own pool: after an XA branch, Java may get a connection that it cannot use.
@@ -50,7 +50,7 @@ func TestSpringBootFailsToPrepare(t *testing.T) {
 	})
 }
 
-// One branch commits while another is prepared, more often than the pool has connections.
+// testOverlappingXABranches commits one branch while another is prepared, more often than the pool has connections.
 func (m *mixed) testOverlappingXABranches(t *testing.T) {
 	const rounds, debit = 12, "UPDATE account SET money = money - 1 WHERE id = "
 	for range rounds {
@@ -62,7 +62,8 @@ func (m *mixed) testOverlappingXABranches(t *testing.T) {
 	assert.Equal(t, map[string]int{"ann": 100, "bob": 100 - rounds}, accounts(t, m.plain))
 }
 
-// withXADrivers replaces the drivers that Spring Boot selects by those that docs/modes-reference.md advises.
+// withXADrivers replaces the JDBC drivers that Spring Boot selects with the versions that docs/modes-reference.md
+// recommends.
 func withXADrivers(t *testing.T, classpath string) string {
 	drivers, err := testenv.MavenClasspath([]byte(`<project>
   <modelVersion>4.0.0</modelVersion><groupId>io.qiao</groupId><artifactId>xa-drivers</artifactId><version>1</version>

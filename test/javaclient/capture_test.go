@@ -20,10 +20,10 @@ import (
 
 var capture = flag.Bool("capture", false, "write what Java writes into datasource/undo/testdata")
 
-// capturedFile holds a record of Java's for each type of column.
+// capturedFile holds an undo record that Java wrote for each column type.
 const capturedFile = "../../datasource/undo/testdata/undo-columns.jsonl"
 
-// captured is a line of it.
+// captured is one line of capturedFile.
 type captured struct {
 	Column   string   `json:"column"`
 	Declared string   `json:"declared"`
@@ -33,14 +33,14 @@ type captured struct {
 	Record   string   `json:"rollback_info"`
 }
 
-// captures compares the records that Java writes with those that were captured
-// from it, so that what is tested without Java is what Java writes.
+// captures compares the undo records that Java writes now with the records in capturedFile. This ensures that the tests
+// that run without Java use real Java records.
 type captures struct {
 	known map[string]captured
 	lines []string
 }
 
-// newCaptures returns nil for other servers than the one of the file.
+// newCaptures loads capturedFile. It returns nil for any server but MySQL, on which the file was captured.
 func newCaptures(t *testing.T, server string) *captures {
 	if server != "MySQL" {
 		return nil
@@ -74,7 +74,7 @@ func (c *captures) add(t *testing.T, m *mixed, col column, b rm.Branch) {
 	c.lines = append(c.lines, string(line)+"\n")
 }
 
-// entries is what a record changed; Java's order of columns varies.
+// entries decodes the changes in an undo record. It sorts the columns by name, because Java's order varies.
 func entries(t *testing.T, record string) []undo.Entry {
 	t.Helper()
 	zone, err := time.LoadLocation(javaZone)

@@ -22,26 +22,27 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// long has every way to lose a leader meet every step of a transaction.
+// long enables the slow cases, such as every way of losing a leader at every step of a transaction.
 var long = flag.Bool("long", false, "lose the leader of a cluster at every step of Java's transactions")
 
-// clustered is a cluster of three with Java clients as they come, and a Go service, each
-// connected in a way of its own.
+// clustered is a three-node cluster with two unmodified Java clients and a Go service. Each of them knows a different
+// set of nodes.
 type clustered struct {
 	tc *testenv.Cluster
-	// shop begins and ends transactions, and knows all nodes; stock takes part, under AT and
-	// TCC, and knows those that did not lead when it started.
+	// shop begins and ends transactions, and knows all nodes. stock takes part with AT and TCC branches, and knows only
+	// the nodes that were followers when it started.
 	shop, stock *javapeer.Peer
 	// books is the database of stock.
 	books *sql.DB
-	// bank takes part in Go, and knows one node.
+	// bank is a Go participant that knows only one node.
 	bank      *client.Client
-	accountDB *sql.DB // of bank, in global transactions
+	accountDB *sql.DB // bank's data source for global transactions
 	accounts  *sql.DB
 }
 
-// anyNode has a Java client ask any node for each request. By default (client.loadBalance.type
-// XID) it asks the one whose address is in the XID, and no other while that is listed.
+// anyNode is the setting that lets a Java client send each request to any node. By default
+// (client.loadBalance.type=XID), the client uses only the node whose address is in the XID, as long as that node is
+// listed.
 const anyNode = "client.loadBalance.type=RandomLoadBalance"
 
 func startClustered(t *testing.T, settings ...string) *clustered {
@@ -51,7 +52,7 @@ func startClustered(t *testing.T, settings ...string) *clustered {
 	_, others := w.tc.Leader()
 	var url string
 	url, w.books = database(t, testenv.MariaDB(t))
-	// As one writes it into service.default.grouplist.
+	// The addresses have the format of the setting service.default.grouplist.
 	w.shop = Start(t, strings.Join(w.tc.Addresses(), ";"), "java-shop", settings...)
 	w.stock = Start(t, others[0].Address()+";"+others[1].Address(), "java-stock", anyNode)
 	w.stock.Must(javapeer.Command{"op": "resource", "name": "debit"})
@@ -69,12 +70,12 @@ func startClustered(t *testing.T, settings ...string) *clustered {
 	return w
 }
 
-// sale is one transaction of all three.
+// sale is one global transaction of shop, stock and bank.
 type sale struct {
 	t      *testing.T
 	w      *clustered
 	xid    string
-	branch int64 // of TCC
+	branch int64 // the id of the TCC branch
 	before [2]int
 }
 
@@ -82,7 +83,7 @@ func (w *clustered) money(t *testing.T) [2]int {
 	return [2]int{accounts(t, w.books)["ann"], accounts(t, w.accounts)["ann"]}
 }
 
-// begin has the shop begin with Seata's own template.
+// begin makes shop begin a transaction with Seata's own transaction template.
 func (w *clustered) begin(t *testing.T, timeoutMillis int) *sale {
 	t.Helper()
 	w.stock.Must(javapeer.Command{"op": "events"})
@@ -93,7 +94,7 @@ func (w *clustered) begin(t *testing.T, timeoutMillis int) *sale {
 	return &sale{t: t, w: w, xid: begun.XID, before: before}
 }
 
-// join has all participants do their work; the error is the first's.
+// join makes all participants do their work, and stops at the first error.
 func (s *sale) join() error {
 	w := s.w
 	tried := w.stock.Do(javapeer.Command{"op": "try", "xid": s.xid, "name": "debit"})
@@ -112,7 +113,7 @@ func (s *sale) join() error {
 	return err
 }
 
-// end lets the shop's business end, well or not, and returns what the template says.
+// end makes shop's business function succeed or fail, and returns the outcome that the template reports.
 func (s *sale) end(well bool) javapeer.Answer {
 	s.ending(well)
 	return s.w.shop.Read()
@@ -122,8 +123,8 @@ func (s *sale) ending(well bool) {
 	s.w.shop.Write(javapeer.Command{"op": map[bool]string{true: "end", false: "fail"}[well]})
 }
 
-// check waits until the transaction has ended, and compares all books with one another and
-// with what the client was told.
+// check waits until the transaction has ended. It then checks that the participants' data agree with each other, and
+// with the outcome that the client was given.
 func (s *sale) check(told javapeer.Answer, joined bool) (committed bool) {
 	t := s.t
 	w := s.w
@@ -151,8 +152,7 @@ func (s *sale) check(told javapeer.Answer, joined bool) (committed bool) {
 	return committed
 }
 
-// Java clients as they come work with a cluster: whatever node each of them knows, and
-// when the leader goes.
+// Unmodified Java clients must work with a cluster, whichever nodes they know, and also when the leader is lost.
 func TestJavaClientsOfACluster(t *testing.T) {
 	t.Parallel()
 	w := startClustered(t, anyNode)
@@ -178,12 +178,13 @@ func TestJavaClientsOfACluster(t *testing.T) {
 		return
 	}
 	w.loseLeaders(t, killed, stopped, frozen)
-	// Five times Java would wait 30 s for a frozen node whose address is in the XID.
+	// The frozen leader is left out. With default settings, Java would wait five times 30 s for a frozen node whose
+	// address is in the XID.
 	t.Run("as Java comes", func(t *testing.T) { startClustered(t).loseLeaders(t, killed, stopped) })
 }
 
-// testUnknownRegistration: the leader may have registered the branch, and nobody can say.
-// Java has no key by which to ask again, so that its client must hear of a failure.
+// testUnknownRegistration covers a registration with an unknown outcome: the leader may or may not have stored the
+// branch. Java has no idempotency key with which to repeat the request, so the Java client must get an error.
 func (w *clustered) testUnknownRegistration(t *testing.T) {
 	const unheard = "may have carried out the request"
 	var s *sale
@@ -197,8 +198,8 @@ func (w *clustered) testUnknownRegistration(t *testing.T) {
 		if err != nil && strings.Contains(err.Error(), unheard) {
 			break
 		}
-		// On a busy machine another node may lead before the request is on its way. It need not know the transaction, which had
-		// no branch yet.
+		// On a busy machine, another node may become the leader before the request is sent. That node may not know the
+		// transaction, which had no branch yet.
 		told := s.end(err == nil)
 		require.True(t, err != nil || told.Outcome == "committed", "%+v", told)
 	}
@@ -208,7 +209,7 @@ func (w *clustered) testUnknownRegistration(t *testing.T) {
 	require.False(t, s.check(told, false))
 }
 
-// step is when the leader goes.
+// step is the point of a transaction at which the leader is lost.
 type step string
 
 const (
@@ -218,7 +219,7 @@ const (
 	afterDecision  step = "after the decision"
 )
 
-// loss is how it goes, and comes back.
+// loss is one way to lose the leader, and to bring the node back.
 type loss struct {
 	name       string
 	lose, back func(*testenv.Coordinator)
@@ -248,7 +249,7 @@ func (w *clustered) testLeaderLost(t *testing.T, how loss, when step, well bool)
 			how.lose(leader)
 		}
 	}
-	s := w.begin(t, 20_000) // a client may give up, and nobody decide
+	s := w.begin(t, 20_000) // a short timeout, because a client may give up without a decision
 	at(beforeBranches)
 	err := s.join()
 	at(beforeDecision)
@@ -257,7 +258,7 @@ func (w *clustered) testLeaderLost(t *testing.T, how loss, when step, well bool)
 	told := w.shop.Read()
 	at(afterDecision)
 	answered := time.Since(began)
-	how.back(leader) // somebody may know this node only
+	how.back(leader) // a participant may know only this node
 	committed := s.check(told, err == nil)
 	t.Logf("participants: %v; the client was told %s (%s) after %v; committed: %v, after %v",
 		err, told.Outcome, told.Error, answered.Round(time.Millisecond), committed, time.Since(began).Round(time.Millisecond))

@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Codecs is a process with Java Seata's own codecs and compressors.
+// Codecs is a Java process that runs Seata's own codecs and compressors.
 type Codecs struct {
 	t     testing.TB
 	cmd   *exec.Cmd
@@ -23,7 +23,8 @@ type Codecs struct {
 	in    *bufio.Writer
 	out   *bufio.Reader
 	log   javapeer.Log
-	// timeout ends the wait for the next answer. The first one has to wait for the start of the process.
+	// timeout limits the wait for the next reply. It is longer for the first reply, which must wait for the process to
+	// start.
 	timeout time.Duration
 }
 
@@ -51,7 +52,7 @@ func StartCodecs(t testing.TB) *Codecs {
 		t.Fatalf("start the Java codecs: %v", err)
 	}
 	t.Cleanup(func() {
-		_ = c.stdin.Close() // it ends at the end of its input
+		_ = c.stdin.Close() // the process exits at the end of its input
 		ended := time.AfterFunc(patience, func() { _ = c.cmd.Process.Kill() })
 		_ = c.cmd.Wait()
 		ended.Stop()
@@ -62,19 +63,19 @@ func StartCodecs(t testing.TB) *Codecs {
 	return c
 }
 
-// Translate returns what Java reads in a body of the codec from, as a body of
-// the codec to. The error is Java's exception.
+// Translate makes Java decode body with the codec from, and encode the message again with the codec to. The error is
+// Java's exception.
 func (c *Codecs) Translate(from, to byte, body []byte) ([]byte, error) {
 	return c.ask('t', from, to, body)
 }
 
-// Compress returns the bytes as Java's compressor with the id packs them.
+// Compress compresses body with the Java compressor that has the given id.
 func (c *Codecs) Compress(id byte, body []byte) ([]byte, error) { return c.ask('c', id, 0, body) }
 
 // Decompress is the inverse of Compress.
 func (c *Codecs) Decompress(id byte, packed []byte) ([]byte, error) { return c.ask('d', id, 0, packed) }
 
-// ask is one question and its answer: see Codecs.java.
+// call sends one request to the process, and returns its reply. Codecs.java defines the format.
 func (c *Codecs) ask(operation, from, to byte, b []byte) ([]byte, error) {
 	c.t.Helper()
 	impatient := time.AfterFunc(c.timeout, func() { _ = c.cmd.Process.Kill() })

@@ -42,8 +42,8 @@ type implementation struct {
 	append func([]byte, protocol.Message, codec.Names) ([]byte, error)
 	decode func([]byte) (protocol.Message, codec.Names, error)
 	random codectest.Random
-	// inexact: Java writes some empty texts as such and some as null, by field;
-	// ours are null. Both read either.
+	// inexact means that our bytes may differ from Java's. Java writes an empty string as null in some fields and as
+	// empty in others, while we always write null. Both sides read either form.
 	inexact bool
 }
 
@@ -56,15 +56,14 @@ func implementations(r *rand.Rand) []implementation {
 				return m, codec.Apache, err
 			},
 			codectest.Random{Rand: r, Wide: true, Empty: true}, false},
-		// Java's protobuf codec fails on empty texts that the seata codec read: they
-		// are null to it.
+		// This case has no empty strings. The seata codec reads them as null, and Java's protobuf codec fails on null.
 		{"protobuf", idPB, pb.Append, pb.Decode, codectest.Random{Rand: r}, false},
 		{"hessian", idHessian, hessian.Append, hessian.Decode, codectest.Random{Rand: r, Wide: true}, false},
 		{"hessian", idHessian, hessian.Append, hessian.Decode, codectest.Random{Rand: r, Wide: true, Empty: true}, true},
 	}
 }
 
-// A JVM takes seconds to start: one serves all.
+// A JVM takes seconds to start, so all subtests share one.
 func TestCodecsOfJava(t *testing.T) {
 	t.Parallel()
 	java := StartCodecs(t)
@@ -74,10 +73,9 @@ func TestCodecsOfJava(t *testing.T) {
 	t.Run("bodies in hessian", func(t *testing.T) { testHessianBodies(t, java) })
 }
 
-// The differential fuzzer: whatever message, our codecs write what Java's do and
-// read what Java's write. The seata codec, which has its captured frames, carries
-// a message into Java and back. On a failure run it again with the seed it shows:
-// make codecs CODECS='-codec-seed 42'.
+// testRandomMessages is a differential fuzzer. For any message, our codecs must write the same bytes as Java's, and
+// must read Java's bytes. The seata codec, which is tested against captured frames, carries each message to Java and
+// back. To reproduce a failure, pass the logged seed: make codecs CODECS='-codec-seed 42'.
 func testRandomMessages(t *testing.T, java *Codecs) {
 	seed := *codecSeed
 	if seed == 0 {
@@ -113,8 +111,8 @@ func compareWithJava(t *testing.T, java *Codecs, impl implementation, m protocol
 	}
 }
 
-// What the seata codec does not carry of an answer to a registration is compared
-// by having Java read and write it.
+// The seata codec omits some fields of the reply to a client's registration. So this test compares them by making Java
+// decode and encode the reply in the same codec.
 func testRegistrationAnswers(t *testing.T, java *Codecs) {
 	success := protocol.Result{Code: protocol.ResultSuccess}
 	failure := protocol.Result{Message: "no"}
@@ -133,8 +131,7 @@ func testRegistrationAnswers(t *testing.T, java *Codecs) {
 	}
 }
 
-// Java's compressors read what ours write, and the other way round. (Its zstd
-// reads 4 MiB at most.)
+// Java's compressors must read the output of ours, and the other way round. Java's zstd reads at most 4 MiB.
 func testCompressors(t *testing.T, java *Codecs) {
 	r := rand.New(rand.NewPCG(7, 0))
 	noise := make([]byte, 100_000)
@@ -172,7 +169,8 @@ type bodyPair struct {
 
 const bodiesFile = "../../protocol/hessian/testdata/java.jsonl"
 
-// The bodies that protocol/hessian is tested with everywhere are Java's.
+// testHessianBodies checks that the message bodies used by the tests of protocol/hessian are the bodies that Java
+// writes.
 func testHessianBodies(t *testing.T, java *Codecs) {
 	var out bytes.Buffer
 	encoder := json.NewEncoder(&out)

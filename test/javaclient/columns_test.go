@@ -8,19 +8,18 @@ import (
 	"strings"
 )
 
-// column is a type of column and values that are hard for it. Every table has
-// NULL, too.
+// column is a column type, with edge-case values for it. Every test table also has a row with NULL.
 type column struct {
 	name, declared string
-	// values are literals of SQL; change is one that a statement assigns.
+	// values are SQL literals. change is the literal that an UPDATE assigns.
 	values []string
 	change string
-	// show is the expression that shows the column v exactly; "" is its text.
+	// show is an SQL expression that displays the column v exactly. If it is empty, v is cast to text.
 	show string
-	// lost is what v shows where Java's own record holds less than the row; nil
-	// when it holds all.
+	// lost has the displayed values after a rollback from Java's own undo record, if that record loses information. It
+	// is nil if nothing is lost.
 	lost []string
-	// unreadable: Java's driver fails on a row with these values.
+	// unreadable means that Java's driver fails on a row with these values.
 	unreadable bool
 	by         undoer
 }
@@ -30,8 +29,7 @@ const (
 	asWKB = "CONCAT(ST_SRID(v), ' ', HEX(ST_AsBinary(v)))"
 )
 
-// columns are those of MySQL and MariaDB, as Java's driver reads them with its
-// default settings.
+// columns lists the column types of MySQL and MariaDB, as Java's driver reads them with its default settings.
 var columns = []column{
 	{name: "tinyint", declared: "TINYINT", values: []string{"-128", "127"}, change: "1"},
 	{name: "tinyint unsigned", declared: "TINYINT UNSIGNED", values: []string{"0", "255"}, change: "1"},
@@ -91,7 +89,7 @@ var columns = []column{
 		change: "ST_GeomFromText('POINT(3 4)', 4326)", show: asWKB},
 }
 
-// rows are statements that insert the values and NULL under the keys from first on.
+// rows returns statements that insert the values and NULL, with consecutive keys starting at first.
 func (c column) rows(table string, first int) []string {
 	var statements []string
 	for i, v := range append(slices.Clone(c.values), "NULL") {
@@ -100,18 +98,18 @@ func (c column) rows(table string, first int) []string {
 	return statements
 }
 
-// added is the first key of the rows that a branch inserts.
+// firstInsertedKey is the first key of the rows that a branch inserts.
 const added = 101
 
-// changes are the statements of a branch. Each value is in the after image of an
-// INSERT, and in the before images of an UPDATE and of a DELETE.
+// changes returns the statements of a branch. Each value appears in the after image of an INSERT, and in the before
+// images of an UPDATE and a DELETE.
 func (c column) changes(table string) []string {
 	return append(c.rows(table, added),
 		fmt.Sprintf("DELETE FROM %s WHERE id < %d", table, added),
 		fmt.Sprintf("UPDATE %s SET v = %s", table, c.change))
 }
 
-// shown is the query for the rows.
+// displayQuery returns the query that displays the table's rows.
 func (c column) shown(table string) string {
 	show := c.show
 	if show == "" {
@@ -120,7 +118,7 @@ func (c column) shown(table string) string {
 	return fmt.Sprintf("SELECT id, COALESCE(%s, 'NULL') FROM %s ORDER BY id", show, table)
 }
 
-// withLosses is what is shown when the rows came from Java's own record.
+// withLosses returns the displayed rows to expect after a rollback from Java's own undo record.
 func (c column) withLosses(before string) string {
 	if c.lost == nil {
 		return before

@@ -20,17 +20,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// encoding is how a client wants its messages.
+// encoding is the codec and compressor that a client is configured to use.
 type encoding struct{ codec, compressor string }
 
 func (e encoding) settings() []string {
 	return []string{"transport.serialization=" + e.codec, "transport.compressor=" + e.compressor}
 }
 
-// An unmodified client is spoken to as its settings say, and as nothing else:
-// transport.serialization is also the list of what it decodes, so that with one
-// codec alone it would drop an order in any other. TestJavaBranchesOfAnotherNode has hessian;
-// what each codec and each compressor writes TestCodecsOfJava compares.
+// The coordinator must send an unmodified client only messages in the encoding of that client's settings. The setting
+// transport.serialization also lists the codecs that the client decodes, so it would drop a phase-two request in any
+// other codec.
+//
+// TestJavaBranchesOfAnotherNode covers hessian. TestCodecsOfJava compares the output of each codec and compressor.
 func TestJavaClientsChooseTheEncoding(t *testing.T) {
 	t.Parallel()
 	tc := testenv.Qiao(t)
@@ -48,7 +49,7 @@ func TestJavaClientsChooseTheEncoding(t *testing.T) {
 	}
 }
 
-// tap stands between a client and the coordinator and notes the frames.
+// tap is a proxy between a client and the coordinator that records the frames.
 type tap struct {
 	address string
 
@@ -62,7 +63,7 @@ func startTap(t *testing.T, target string) *tap {
 	require.NoError(t, err)
 	tp := &tap{address: listener.Addr().String()}
 	var accepting, work sync.WaitGroup
-	var conns []net.Conn // of the accepting goroutine until it has ended
+	var conns []net.Conn // owned by the accepting goroutine until it has ended
 	accepting.Go(func() {
 		for {
 			client, err := listener.Accept()
@@ -90,7 +91,7 @@ func startTap(t *testing.T, target string) *tap {
 	return tp
 }
 
-// pass copies frames until one end closes.
+// forward copies and records frames until one end closes.
 func (tp *tap) pass(side int, from, to net.Conn) {
 	defer func() { _ = from.Close(); _ = to.Close() }()
 	r := bufio.NewReader(from)
@@ -123,8 +124,8 @@ func (tp *tap) pass(side int, from, to net.Conn) {
 	}
 }
 
-// check demands that all messages were in the encoding, orders among them, and an answer that
-// is an error.
+// check verifies that all recorded messages used the encoding e. They must include phase-two requests and an error
+// reply.
 func (tp *tap) check(t *testing.T, java *javapeer.Peer, e encoding) {
 	t.Helper()
 	const nobody = "127.0.0.1:1:42"

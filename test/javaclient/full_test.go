@@ -11,9 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// testFullStore: while the store of the coordinators is full, an unmodified Java service is
-// told so when it wants more; what it has open it can commit. (A client in Go is told so in
-// the tests of cmd/qiao.)
+// testFullStore checks that, while the coordinator's store is full, an unmodified Java service gets a clear error for
+// new work, but can still commit its open transactions. The tests of cmd/qiao check the same for a Go client.
 func testFullStore(t *testing.T) {
 	redis := testenv.Redis(t)
 	c := testenv.Qiao(t, redis.StoreFlags()...)

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The same client does the same over gRPC (transport.protocol=grpc, from Seata
-// 2.3), messages in codec 40.
+// An unmodified Java client must also work over gRPC (transport.protocol=grpc, since Seata 2.3), where messages use
+// codec 40.
 func TestUnmodifiedJavaClientOverGRPC(t *testing.T) {
 	t.Parallel()
 	tc := testenv.Qiao(t)

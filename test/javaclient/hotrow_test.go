@@ -25,7 +25,8 @@ var (
 	hotRounds   = flag.Int("hot-rounds", 10, "the turns that both services take on rows of their own")
 )
 
-// warmupOrders let Java's optimizing compiler do its work in each service.
+// warmupOrders is the number of orders that each service handles first, so that Java's optimizing compiler has done its
+// work.
 const warmupOrders = 50_000
 
 var serviceNames = []string{"Seata", "starter"}
@@ -33,7 +34,8 @@ var serviceNames = []string{"Seata", "starter"}
 // BenchmarkStarter compares a Spring service without Qiao's starter and with it, both with default settings.
 func BenchmarkStarter(b *testing.B) {
 	s := openStock(b, stack{*hotORM, *hotDatabase, *hotSeata})
-	// Tests start Java without its optimizing compiler, and with a small heap.
+	// These options override the defaults of tests, which start Java with a small heap and without its optimizing
+	// compiler.
 	options := []string{"-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC", "-Xms1g", "-Xmx1g", "-Dlogging.level.root=off"}
 	plain := s.inJava(s.startJava(b, false, options...))
 	starter := s.inJava(s.startJava(b, true, options...))
@@ -59,7 +61,7 @@ func onOwnRows(style string, more func() bool) load {
 	return load{*hotCallers, func(caller int) (order, bool) { return order{style: style, account: caller}, more() }}
 }
 
-// benchmarkHotRow has the Spring service debit one row, alone and beside Go.
+// benchmarkHotRow makes the Spring service debit one row, first alone and then in competition with Go.
 func benchmarkHotRow(b *testing.B, s *stock, plain, starter seller) {
 	sell := func(place seller, callers int, style string) sales {
 		return s.sell(b.Context(), place, onOneRow(callers, style, *hotPayment, lasting(*hotFor)))
@@ -77,7 +79,8 @@ func benchmarkHotRow(b *testing.B, s *stock, plain, starter seller) {
 	}
 }
 
-// benchmarkOwnRows shows what the starter costs without contention. The services take turns, since the machine's speed varies.
+// benchmarkOwnRows measures the starter's overhead without contention. The services take turns, because the machine's
+// speed varies.
 func benchmarkOwnRows(b *testing.B, s *stock, plain, starter seller) {
 	for style := range strings.SplitSeq(*hotStyles, ",") {
 		rate := func(service seller) float64 {

@@ -16,12 +16,11 @@ import (
 // keyType is a type of primary key, and a value of it.
 type keyType struct {
 	declared, value string
-	// unlocked: Java locks nothing that names the row, so neither side sees the
-	// other's lock; and Java's own rollback of it fails. Between Java services it
-	// is the same.
+	// unlocked means that Java's lock key does not identify the row. Neither side then sees the other's lock, and
+	// Java's own rollback of the row fails. The same happens between two Java services.
 	unlocked bool
-	// refused names the server on which Java does not find the row again by its
-	// key, and refuses to change it; "all" are all.
+	// refused names the server on which Java cannot find the row again by its key, and so refuses to change it. The
+	// value "all" means every server.
 	refused string
 }
 
@@ -58,7 +57,7 @@ var keyTypes = []keyType{
 	{declared: "YEAR", value: "2024"},
 }
 
-// testKeys has each side meet the other's lock of a row, for every type of key.
+// testKeys checks, for every key type, that Go and Java see each other's row locks.
 func (m *mixed) testKeys(t *testing.T, server string) {
 	for i, k := range keyTypes {
 		table := fmt.Sprintf("key%d", i)
@@ -111,7 +110,7 @@ func (m *mixed) conflict(t *testing.T, want bool, err error) {
 	}
 }
 
-// rollBackBoth rolls two transactions back. Where Java cannot, Go does.
+// rollBackBoth rolls back two transactions. Go undoes the branches if Java cannot.
 func (m *mixed) rollBackBoth(t *testing.T, k keyType, later, earlier string) {
 	t.Helper()
 	for _, x := range []string{later, earlier} {
@@ -123,9 +122,8 @@ func (m *mixed) rollBackBoth(t *testing.T, k keyType, later, earlier string) {
 	}
 }
 
-// testLetterCase: where a collation takes 'A' and 'a' for one key, Go also locks
-// the lower-case spelling; a row that Java deleted in another spelling it cannot
-// see, as no Java service can.
+// testLetterCase uses a collation that treats 'A' and 'a' as the same key. Go then also locks the lower-case spelling.
+// But Go cannot see the lock on a row that Java deleted in another spelling, and neither can a Java service.
 func (m *mixed) testLetterCase(t *testing.T) {
 	m.run(t, "CREATE TABLE folded (k VARCHAR(20) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci PRIMARY KEY, v INT)",
 		"INSERT INTO folded VALUES ('Ann', 1), ('bob', 1)")
@@ -155,7 +153,7 @@ func (m *mixed) testLetterCase(t *testing.T) {
 	}
 }
 
-// testSeparators needs a client of 2.0 or older: newer ones refuse keys with commas.
+// testSeparators needs a client of version 2.0 or older, because newer clients refuse keys with commas.
 func (m *mixed) testSeparators(t *testing.T) {
 	for i, key := range []string{"red,XL", " , a;b", ";a:b"} {
 		table := fmt.Sprintf("sku%d", i)
@@ -164,7 +162,8 @@ func (m *mixed) testSeparators(t *testing.T) {
 	}
 }
 
-// testNoPrimaryKey shows that no lock has to exclude Java from such tables: it changes none of their rows.
+// testNoPrimaryKey shows that Java changes no rows of a table without a primary key, so no lock is needed to exclude
+// Java from it.
 func (m *mixed) testNoPrimaryKey(t *testing.T) {
 	for table, columns := range map[string]string{"keyless": "k INT", "indexed": "k INT NOT NULL UNIQUE"} {
 		m.run(t, "CREATE TABLE "+table+" ("+columns+", v INT)", "INSERT INTO "+table+" VALUES (1, 1)")
@@ -177,7 +176,8 @@ func (m *mixed) testNoPrimaryKey(t *testing.T) {
 	}
 }
 
-// testBinaryKeys needs a client of 2.6 or newer: older ones send the address of the array.
+// testBinaryKeys needs a client of version 2.6 or newer, because older clients send the array's address as the lock
+// key.
 func (m *mixed) testBinaryKeys(t *testing.T) {
 	for table, key := range map[string]string{"uuids": "k", "tenant_uuids": "tenant, k"} {
 		execAll(t, m.plain, "CREATE TABLE "+table+" (tenant INT, k BINARY(16), n INT UNIQUE, v INT, PRIMARY KEY ("+key+"))",

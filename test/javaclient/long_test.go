@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/compress"
 )
 
-// documents fills a table with text that every compressor makes somewhat
-// shorter, none much.
+// createDocuments creates a table with n rows of text that every compressor shortens a little, but not much. It returns
+// the table's digest.
 func (m *mixed) documents(t *testing.T, table string, n, length int) (before string) {
 	t.Helper()
 	m.run(t, "CREATE TABLE "+table+" (id INT PRIMARY KEY, body LONGTEXT) DEFAULT CHARSET = utf8mb4")
@@ -40,8 +40,8 @@ func (m *mixed) digest(t *testing.T, table string) string {
 	return m.dump(t, "SELECT id, LENGTH(body), SHA2(body, 256) FROM "+table+" ORDER BY id")
 }
 
-// testLong has each side roll back the other's long records: packed by each
-// compressor, and, by one, split over rows where a packet is too small.
+// testLong makes each language roll back the other's long undo records. It tests every compressor. With one compressor,
+// it also tests records that are split over several rows because they exceed the packet size.
 func (m *mixed) testLong(t *testing.T) {
 	const changed = "UPDATE %s SET body = 'short'"
 	defer func() { m.reopen(t, datasource.Config{}) }()
@@ -50,7 +50,7 @@ func (m *mixed) testLong(t *testing.T) {
 		rows := 1
 		compressors := compress.Names()
 		if split {
-			// Java knows the size of packets from the time when it opened the database.
+			// Java reads the maximum packet size only when it opens the database.
 			table = "split"
 			rows = 12
 			if !*long {
@@ -93,7 +93,8 @@ func (m *mixed) testLong(t *testing.T) {
 	}
 }
 
-// stored sees that the record of x lies as it should.
+// checkStoredRecord checks that the undo record of x uses the compressor, and is split over several rows only if split
+// is true.
 func (m *mixed) stored(t *testing.T, x, compressor string, split bool) {
 	t.Helper()
 	context := m.dump(t, "SELECT context FROM undo_log WHERE xid = ? AND context NOT LIKE 'branchId=%'", x)
@@ -102,8 +103,7 @@ func (m *mixed) stored(t *testing.T, x, compressor string, split bool) {
 	assert.Equal(t, split, parts != "0\n", "%s parts, %s", parts, context)
 }
 
-// smallPackets has the server take packets of a megabyte, and the Java service
-// open the database again.
+// smallPackets limits the server's packets to one megabyte, and makes the Java service reopen the database.
 func (m *mixed) smallPackets(t *testing.T) (restore func()) {
 	packet := strings.TrimSpace(m.dump(t, "SELECT @@GLOBAL.max_allowed_packet"))
 	m.run(t, "SET GLOBAL max_allowed_packet = 1048576")

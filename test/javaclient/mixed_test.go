@@ -39,22 +39,22 @@ import (
 type mixed struct {
 	tc   *testenv.Coordinator
 	java *javapeer.Peer
-	// source is the name of the database for the Java client.
+	// source is the name by which the Java client knows the database.
 	source string
 	// dsn and url name the database for Go and for Java.
 	dsn, url string
 	goApp    *client.Client
-	// token is the Go service's, for a coordinator that wants one.
+	// token returns the Go service's token, if the coordinator requires one.
 	token func() (string, error)
-	// goDB takes part in global transactions, plain does not.
+	// goDB takes part in global transactions, and plain does not.
 	goDB, plain *sql.DB
-	// resource is goDB's.
+	// resource is the AT resource behind goDB.
 	resource *at.Resource
 	// zoneUnknown leaves JavaZone at its default.
 	zoneUnknown bool
 }
 
-// javaZone is not the zone in which the servers and the tests run.
+// javaZone is Java's time zone. It deliberately differs from the zone of the database servers and the tests.
 const javaZone = "Asia/Shanghai"
 
 // javaService is a Java client and its coordinator, which several databases share.
@@ -63,7 +63,7 @@ type javaService struct {
 	java *javapeer.Peer
 }
 
-// startMixed has the Java service open a database, and starts a Go service on it.
+// startMixed makes the Java service open a database, and starts a Go service on the same database.
 func (s javaService) startMixed(t *testing.T, name, dsn, url string, plain *sql.DB) *mixed {
 	m := &mixed{tc: s.tc, java: s.java, source: name, dsn: dsn, url: url, plain: plain}
 	m.java.Must(javapeer.Command{"op": "datasource", "name": m.source, "url": m.url})
@@ -72,7 +72,7 @@ func (s javaService) startMixed(t *testing.T, name, dsn, url string, plain *sql.
 	return m
 }
 
-// startGo starts the Go service; stopGo ends it.
+// startGo starts the Go service. Call stopGo to stop it.
 func (m *mixed) startGo(t *testing.T, cfg datasource.Config) {
 	t.Helper()
 	var err error
@@ -81,7 +81,7 @@ func (m *mixed) startGo(t *testing.T, cfg datasource.Config) {
 	m.open(t, cfg)
 }
 
-// reopen has the Go service open the database anew, with other settings.
+// reopen makes the Go service open the database again, with other settings.
 func (m *mixed) reopen(t *testing.T, cfg datasource.Config) {
 	t.Helper()
 	require.NoError(t, m.goDB.Close())
@@ -114,13 +114,13 @@ func (m *mixed) stopGo(t *testing.T) {
 	assert.NoError(t, m.goApp.Close(context.Background()))
 }
 
-// TestGoAndJavaTogether has a Go service and a Java service share databases. All are
-// told to one JVM, which takes seconds to start.
+// TestGoAndJavaTogether makes a Go service and a Java service share databases. One JVM opens all of the databases,
+// because a JVM takes seconds to start.
 func TestGoAndJavaTogether(t *testing.T) {
 	t.Parallel()
 	tc := testenv.Qiao(t)
 	s := javaService{tc, Start(t, tc.Address(), "java-service", "user.timezone="+javaZone, "client.rm.lock.retryTimes=2")}
-	servers := testenv.OwnMySQLServers() // testLong has them take small packets for a while
+	servers := testenv.OwnMySQLServers() // not shared, because testLong temporarily lowers their packet size
 	if !*long {
 		servers[1] = testenv.MySQLServers()[1]
 	}
@@ -139,19 +139,19 @@ func TestGoAndJavaTogether(t *testing.T) {
 	t.Run("preset 2 on PostgreSQL", m.testCommittedReads)
 	all = append(all, m)
 
-	var left []func(t *testing.T) // what Java leaves open, for Go to end
+	var left []func(t *testing.T) // each function makes Go end a transaction that Java has left open
 	for _, m := range all {
 		left = append(left, m.leaveToGo(t))
 	}
-	left = append(left, s.testXA(t)...) // the last: a Java client that has opened a database for XA forgets AT
+	left = append(left, s.testXA(t)...) // must be last: a Java client stops serving AT once it opens a database for XA
 	s.java.Kill()
 	for i, check := range left {
 		t.Run(fmt.Sprint("Go ends what Java left ", i+1), check)
 	}
 }
 
-// testTogether has each server tell what it is the sharper one for: MySQL the columns,
-// which were captured from it, and MariaDB the keys. The long form tells all to both.
+// testTogether runs each subtest on the server where it reveals most. MySQL gets the column types, whose records were
+// captured from it, and MariaDB gets the keys. With -long, every subtest runs on both.
 func (m *mixed) testTogether(t *testing.T, server string) {
 	if server == "MySQL" || *long {
 		t.Run("begun by Go", m.testBegunByGo)
@@ -174,7 +174,7 @@ func (m *mixed) javaSQL(x, statement string) javapeer.Answer {
 	return m.java.Do(javapeer.Command{"op": "sql", "xid": x, "datasource": m.source, "statements": []string{statement}})
 }
 
-// testBegunByGo: Go begins, changes a row, and calls the Java service over HTTP.
+// In testBegunByGo, Go begins a transaction, changes a row, and calls the Java service over HTTP.
 func (m *mixed) testBegunByGo(t *testing.T) {
 	url := fmt.Sprintf("http://127.0.0.1:%d/sql?datasource=%s", m.java.Must(javapeer.Command{"op": "serve"}).Port, m.source)
 	caller := &http.Client{Transport: &qiaohttp.Transport{}}
@@ -212,8 +212,7 @@ func (m *mixed) testBegunByGo(t *testing.T) {
 	m.noUndoLeft(t)
 }
 
-// testBegunByJava: Java's template begins, changes a row, and calls the Go
-// service over HTTP.
+// In testBegunByJava, Java's template begins a transaction, changes a row, and calls the Go service over HTTP.
 func (m *mixed) testBegunByJava(t *testing.T) {
 	service := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, err := m.goDB.ExecContext(r.Context(), "UPDATE account SET money = money + 7 WHERE owner = 'ann'")
@@ -242,8 +241,8 @@ func (m *mixed) testBegunByJava(t *testing.T) {
 	m.noUndoLeft(t)
 }
 
-// testConflict: equal resource ids and lock keys make a Java branch and a Go
-// branch see each other's row locks.
+// testConflict checks that a Java branch and a Go branch see each other's row locks, because their resource ids and
+// lock keys are equal.
 func (m *mixed) testConflict(t *testing.T) {
 	mine := begin(m.java)
 	require.Empty(t, m.javaSQL(mine, "UPDATE account SET money = money + 1 WHERE owner = 'ann'").Error)
@@ -278,16 +277,15 @@ func (m *mixed) testConflict(t *testing.T) {
 	m.java.Must(javapeer.Command{"op": "rollback", "xid": theirs})
 }
 
-// changesOfAccounts are statements of every kind.
+// changesOfAccounts has one statement of each kind.
 var changesOfAccounts = []string{
 	"UPDATE account SET money = 0",
 	"INSERT INTO account (id, owner, money) VALUES (77, 'dora', 5)",
 	"DELETE FROM account WHERE owner = 'bob'",
 }
 
-// leaveToGo has the Java service change rows in a transaction that stays open. When
-// that service has died, end has the Go service on the same database carry the rollback
-// out from Java's undo log.
+// leaveToGo makes the Java service change rows in a transaction that stays open. Call end after the Java service has
+// died. It makes the Go service on the same database perform the rollback from Java's undo records.
 func (m *mixed) leaveToGo(t *testing.T) (end func(t *testing.T)) {
 	t.Helper()
 	all := func() (rows string) {
@@ -320,7 +318,7 @@ func (m *mixed) leaveToGo(t *testing.T) (end func(t *testing.T)) {
 	}
 }
 
-// tables are those that leaveToGo compares.
+// tables returns the tables that leaveToGo compares.
 func (m *mixed) tables() []string {
 	if strings.HasPrefix(m.dsn, "postgres:") {
 		return []string{"account", "(SELECT id, row_to_json(typed)::text FROM typed) AS shown"}
@@ -328,8 +326,8 @@ func (m *mixed) tables() []string {
 	return []string{"account"}
 }
 
-// testJavaUndoesGo: the Go service goes with an open branch, and the Java
-// service on the same database carries the rollback out from Go's undo log.
+// testJavaUndoesGo stops the Go service while it has an open branch. The Java service on the same database must perform
+// the rollback from Go's undo records.
 func (m *mixed) testJavaUndoesGo(t *testing.T) {
 	before := accounts(t, m.plain)
 	x := begin(m.java)
@@ -349,15 +347,16 @@ func (m *mixed) testJavaUndoesGo(t *testing.T) {
 	m.noUndoLeft(t)
 }
 
-// rollBackWithoutGo has Java roll back. The first order may still go to the Go service that has just stopped, and is then repeated.
+// rollBackWithoutGo makes Java roll back x. The first phase-two request may still go to the Go service that has just
+// stopped, and is then repeated.
 func (m *mixed) rollBackWithoutGo(t *testing.T, x string) {
 	a := m.java.Must(javapeer.Command{"op": "rollback", "xid": x})
 	a = m.java.RepeatWhile(javapeer.Command{"op": "status", "xid": x}, a, javapeer.RollsBack)
 	require.Equal(t, "Rollbacked", a.Status)
 }
 
-// noUndoLeft sees that no record is left; a rollback that found none leaves a row
-// that says so.
+// noUndoLeft waits until all undo records are deleted. It ignores the marker rows that a rollback leaves when it finds
+// no record.
 func (m *mixed) noUndoLeft(t *testing.T) {
 	assert.Eventually(t, func() bool {
 		var n int
@@ -366,7 +365,7 @@ func (m *mixed) noUndoLeft(t *testing.T) {
 	}, patience, 20*time.Millisecond, "undo rows are deleted")
 }
 
-// rollBack decides a transaction that another process began.
+// rollBack rolls back a transaction that another process began.
 func rollBack(t *testing.T, address, x string) {
 	t.Helper()
 	answer := operate(t, address, &protocol.GlobalRollback{Global: protocol.Global{XID: x}})
@@ -374,7 +373,7 @@ func rollBack(t *testing.T, address, x string) {
 		answer.(*protocol.GlobalRollbackResult).Status)
 }
 
-// commit does so, too.
+// commit commits a transaction that another process began.
 func commit(t *testing.T, address, x string) {
 	t.Helper()
 	answer := operate(t, address, &protocol.GlobalCommit{Global: protocol.Global{XID: x}})
@@ -382,7 +381,7 @@ func commit(t *testing.T, address, x string) {
 		answer.(*protocol.GlobalCommitResult).Status)
 }
 
-// operate sends a request as nobody's client.
+// callCoordinator sends a request over a new connection that belongs to none of the services, and returns the reply.
 func operate(t *testing.T, address string, request protocol.Message) protocol.Message {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)

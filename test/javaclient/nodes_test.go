@@ -19,9 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// A Java service that knows one coordinator alone takes part in transactions that
-// another one decides: its branches, TCC and AT, get the orders of that one at once, in the
-// encoding that it wants.
+// A Java service that knows only one node takes part in transactions that another node decides. Its TCC and AT branches
+// must get that node's phase-two requests immediately, in the encoding that the service uses.
 func TestJavaBranchesOfAnotherNode(t *testing.T) {
 	t.Parallel()
 	testenv.NeedJava(t)

@@ -17,11 +17,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Services of io.seata's and Go's restore each other's rows: Go reads the old
-// names of classes, and writes them where it is told to.
+// Go services and old Java services (package io.seata) must restore each other's rows. Go reads the old class names,
+// and writes them if it is configured to.
 func TestGoAndOldJavaTogether(t *testing.T) {
 	t.Parallel()
-	versions := []string{"1.8.0"} // the last of its classes
+	versions := []string{"1.8.0"} // the last version with the old class names
 	if *long {
 		versions = append(versions, "1.4.2")
 	}
@@ -30,7 +30,7 @@ func TestGoAndOldJavaTogether(t *testing.T) {
 			m := &mixed{source: "old", dsn: testenv.MariaDB(t)}
 			m.url, m.plain = database(t, m.dsn)
 			settings := []string{"user.timezone=" + javaZone}
-			if version == "1.4.2" { // which does not sign its registration
+			if version == "1.4.2" { // this version does not sign its registration
 				m.tc = testenv.Qiao(t)
 			} else {
 				m.tc = testenv.Qiao(t, "--credentials-file", credentials(t))
@@ -49,7 +49,7 @@ func TestGoAndOldJavaTogether(t *testing.T) {
 
 const goToken = "the-token-of-the-go-service"
 
-// credentials is a file by which a coordinator knows both services.
+// credentials writes a credentials file for both services, and returns its path.
 func credentials(t *testing.T) string {
 	file := filepath.Join(t.TempDir(), "credentials.yaml")
 	require.NoError(t, os.WriteFile(file, []byte("java-service:\n  keys: {AK1: mySecret}\ngo-service:\n  tokens: "+goToken+"\n"), 0o600))
@@ -62,8 +62,8 @@ func (m *mixed) testOldColumns(t *testing.T, version string) {
 			continue
 		}
 		if version == "1.4.2" && strings.HasPrefix(c.declared, "DATETIME") {
-			// This version cannot write or read the class that Connector/J since 8.0.23
-			// gives the column.
+			// This version cannot write or read the Java class that Connector/J has used for this column type since
+			// 8.0.23.
 			c.unreadable = true
 			c.by = goOnly
 		}

@@ -16,8 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Every test of this package works on one coordinator and one Java client: a
-// JVM takes seconds to start.
+// The subtests share one coordinator and one Java client, because a JVM takes seconds to start.
 func TestUnmodifiedJavaClient(t *testing.T) {
 	t.Parallel()
 	tc := testenv.Qiao(t)
@@ -38,7 +37,7 @@ func TestUnmodifiedJavaClient(t *testing.T) {
 	testActions(t, tc, java) // kills Java
 }
 
-// ample is a time-out in milliseconds that no transaction of these tests reaches.
+// ampleTimeoutMillis is a timeout that no transaction of these tests reaches.
 const ample = 600_000
 
 func begin(java *javapeer.Peer) string {
@@ -74,8 +73,8 @@ func testTCC(t *testing.T, java *javapeer.Peer) {
 	}, java.Must(javapeer.Command{"op": "events"}).Events, "cancelled in the reverse order")
 }
 
-// database makes the tables of AT and of the fence in a new database, and
-// returns its JDBC URL with credentials and a handle without any transaction.
+// database creates the tables of AT and of the fence in a new database. It returns the JDBC URL with credentials, and a
+// handle that takes no part in global transactions.
 func database(t testing.TB, dsn string) (url string, db *sql.DB) {
 	cfg, err := mysql.ParseDSN(dsn)
 	require.NoError(t, err)
@@ -173,7 +172,7 @@ func testSagaReport(t *testing.T, java *javapeer.Peer) {
 func testTimeout(t *testing.T, java *javapeer.Peer) {
 	var x string
 	var tried javapeer.Answer
-	for timeout := 300; ; timeout *= 4 { // a busy machine may need longer until the branch is there
+	for timeout := 300; ; timeout *= 4 { // a busy machine may need more time to register the branch
 		x = java.Must(javapeer.Command{"op": "begin", "name": "slow", "timeout": timeout}).XID
 		tried = java.Do(javapeer.Command{"op": "try", "xid": x, "name": "debit"})
 		if tried.Error == "" {
@@ -185,14 +184,15 @@ func testTimeout(t *testing.T, java *javapeer.Peer) {
 	assert.Eventually(t, func() bool {
 		return java.Must(javapeer.Command{"op": "status", "xid": x}).Status == "TimeoutRollbacked"
 	}, patience, 50*time.Millisecond)
-	// The cancel may overtake the try of a branch that is registered.
+	// Once the branch is registered, its cancel may overtake its try.
 	assert.ElementsMatch(t, []string{fmt.Sprint("try ", branch), fmt.Sprint("cancel ", branch)}, java.Must(javapeer.Command{"op": "events"}).Events)
 }
 
-// testAnswers has Seata's own template read what a coordinator answers: it
-// reports success only for a commit (invariant I10).
+// testAnswers checks how Seata's own transaction template interprets the coordinator's replies. It must report success
+// only for a commit (invariant I10).
 func testAnswers(t *testing.T, java *javapeer.Peer) {
-	// within runs a transaction of Java's template whose fate changes inside.
+	// within runs a transaction with Java's template, and calls meanwhile to change its state before the template ends
+	// it.
 	within := func(end string, timeout int, meanwhile func(x string)) javapeer.Answer {
 		java.Write(javapeer.Command{"op": "template", "name": "answers", "timeout": timeout})
 		x := java.Read().XID
@@ -213,7 +213,7 @@ func testAnswers(t *testing.T, java *javapeer.Peer) {
 	late := within("end", ample, decide("rollback"))
 	assert.Equal(t, "RollbackDone", late.Outcome, "a commit after a rollback: %s", late.Error)
 	assert.Equal(t, "Unknown", within("fail", ample, decide("commit")).Outcome, "a rollback after a commit is reported as neither")
-	// The template itself notices a time-out that has passed; here the coordinator has to.
+	// The template usually notices an expired timeout itself. In this case the coordinator must notice it.
 	slow := within("end", 1_500, func(x string) {
 		assert.Eventually(t, func() bool {
 			return java.Must(javapeer.Command{"op": "status", "xid": x}).Status == "TimeoutRollbacked"

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// typed has every type of PostgreSQL that Java itself restores.
+// typed defines a column of every PostgreSQL type that Java itself can restore.
 const typed = `(id BIGINT PRIMARY KEY, i2 SMALLINT, i4 INT, i8 BIGINT, num NUMERIC(20,4), f4 REAL, f8 DOUBLE PRECISION, flag BOOLEAN, ch CHAR(5), vc VARCHAR(20),
 	tx TEXT, bin BYTEA, dt DATE, tm TIME, ts TIMESTAMP, tstz TIMESTAMPTZ, u UUID, js JSON, jb JSONB, iv INTERVAL, ip INET, b8 BIT(8), vb VARBIT(8), o OID,
 	r INT4RANGE, a4 INT[], at TEXT[], an NUMERIC[], ab BOOLEAN[], nul TEXT)`
@@ -28,8 +28,8 @@ func typedRow(id int) string {
 	'1 year 2 mons -3 days 04:05:06.789', '10.0.0.1/8', b'10100101', b'101', 42, '[1,5)', '{1,NULL,3}', '{a,"b,c",NULL,"NULL",""}', '{1.50,2}', '{t,f}', NULL)`, id)
 }
 
-// postgreSQL makes the tables in a new database, and returns what Go and Java
-// call it and a handle without any transaction.
+// postgreSQL creates the tables in a new database. It returns the DSN for Go, the JDBC URL for Java, and a handle that
+// takes no part in global transactions.
 func postgreSQL(t *testing.T) (dsn, jdbc string, db *sql.DB) {
 	dsn = testenv.PostgreSQL(t)
 	db, err := sql.Open("pgx", dsn)
@@ -50,8 +50,8 @@ func postgreSQL(t *testing.T) (dsn, jdbc string, db *sql.DB) {
 	return dsn, testenv.JDBC(t, dsn), db
 }
 
-// testOnPostgreSQL: Go and Java services share a PostgreSQL database: its name, the row
-// locks and the undo records of each other.
+// testOnPostgreSQL checks that Go and Java services can share a PostgreSQL database. They must agree on its resource
+// id, see each other's row locks, and read each other's undo records.
 func (m *mixed) testOnPostgreSQL(t *testing.T) {
 	if *long {
 		t.Run("begun by Go", m.testBegunByGo)
@@ -62,8 +62,8 @@ func (m *mixed) testOnPostgreSQL(t *testing.T) {
 	t.Run("Java rolls back what Go wrote", m.testJavaUndoesGo)
 }
 
-// testConflictOfKeys: the lock keys of a composite key, in the key's own order,
-// and of a table with a schema are the same text in both languages.
+// testConflictOfKeys checks that both languages build the same lock key for a table with a schema, and for a composite
+// key, whose columns are in the key's own order.
 func (m *mixed) testConflictOfKeys(t *testing.T) {
 	mine := begin(m.java)
 	require.Empty(t, m.javaSQL(mine, `UPDATE other."Thing" SET v = 5 WHERE k1 = 'a'`).Error)
@@ -81,7 +81,7 @@ func (m *mixed) testConflictOfKeys(t *testing.T) {
 	assert.Equal(t, []string{"1", "2"}, m.column(t, `SELECT v::text FROM other."Thing" ORDER BY k1`))
 }
 
-// changesOfTypes are statements on rows of every type.
+// changesOfTypes returns statements that change rows with columns of every type.
 func changesOfTypes() []string {
 	return []string{
 		"UPDATE typed SET num = 7, js = '{}', u = gen_random_uuid(), tstz = now(), ts = now(), a4 = '{9}', ip = '1.2.3.4', iv = '5 hours', b8 = b'11111111' WHERE id = 1",

@@ -32,7 +32,7 @@ var allStacks = flag.Bool("all-stacks", false, "test the starter's queue with ea
 
 const oldestSeata, newestSeata = "2.1.0", "2.6.0"
 
-// lease is how long a reservation lasts that nobody releases.
+// lease is how long a reservation lasts if it is not released.
 const lease = 10 * time.Second
 
 // TestStarterQueuesForRows runs a Spring service with Qiao's starter, and default settings, beside a Go service.
@@ -98,7 +98,8 @@ func times(n int64) func() bool {
 	return func() bool { return done.Add(1) <= n }
 }
 
-// sqlStep is a statement for Java. It is prepared if it has arguments, and a batch if it has several lists of them.
+// sqlStep is a statement for Java to run. It is a prepared statement if it has arguments, and a batch if it has several
+// lists of arguments.
 type sqlStep struct {
 	SQL       string  `json:"sql"`
 	Arguments [][]any `json:"arguments"`
@@ -115,13 +116,13 @@ func debitOf(id int) sqlStep {
 	return withArguments("UPDATE account SET money = money - 1 WHERE id = ?", id)
 }
 
-// outcome has the first value of each query, and the count of each other statement.
+// outcome holds the first value of each query, and the row count of every other statement.
 type outcome struct {
 	results []string
 	err     error
 }
 
-// start has Java run steps in a global transaction, if x is not empty.
+// start makes Java run steps in the background, inside the global transaction x unless x is empty.
 func (q queueTest) start(t *testing.T, path, x string, steps []sqlStep) <-chan outcome {
 	body, err := json.Marshal(steps)
 	require.NoError(t, err)
@@ -142,7 +143,7 @@ func (q queueTest) run(t *testing.T, tx *tm.Tx, steps ...sqlStep) <-chan outcome
 	return q.start(t, "/statements", tx.XID(), steps)
 }
 
-// begin returns a transaction that is rolled back with the test, unless it ends before.
+// begin returns a new transaction, which is rolled back at the end of the test unless it has already ended.
 func (q queueTest) begin(t *testing.T) *tm.Tx {
 	tx, err := q.app.TM().Begin(t.Context(), tm.Options{Name: t.Name()})
 	require.NoError(t, err)
@@ -161,7 +162,7 @@ func (q queueTest) hold(t *testing.T, steps ...sqlStep) *tm.Tx {
 	return tx
 }
 
-// waiting returns what the coordinator's queue shows, once that has n waits.
+// awaitWaiters waits until the coordinator's lock queue has at least n waiters, and returns them.
 func (q queueTest) waiting(t *testing.T, n int) (waits []operator.Wait) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
@@ -173,8 +174,8 @@ func (q queueTest) waiting(t *testing.T, n int) (waits []operator.Wait) {
 	return waits
 }
 
-// testKeys has statements wait for the lock that Seata has registered for a row. One that had the row locked in the
-// database meanwhile would fail when the holder rolls back.
+// testKeys checks that statements wait for the lock that Seata has registered for a row. A statement that locked the
+// row in the database during the wait would fail when the holder rolls back.
 func (q queueTest) testKeys(t *testing.T) {
 	q.exec(t, "CREATE TABLE line (shop INT, item BIGINT, n INT, PRIMARY KEY (shop, item))")
 	q.exec(t, "INSERT INTO line VALUES (1, 2, 0), (2, 1, 0)")
@@ -215,7 +216,7 @@ func (q queueTest) testKeys(t *testing.T) {
 	}
 }
 
-// reserve gives a transaction of Go its turn for an account, and returns what ends that.
+// reserve reserves an account's row for a Go transaction, and returns the function that releases the reservation.
 func (q queueTest) reserve(t *testing.T, account int) (release func()) {
 	resource, _, _ := strings.Cut(q.jdbc, "?")
 	queue := q.app.RM().(rm.LockReserver)
@@ -224,7 +225,8 @@ func (q queueTest) reserve(t *testing.T, account int) (release func()) {
 	return func() { queue.ReleaseLocks(t.Context(), turn) }
 }
 
-// testOrders has the ORM's statements wait for a turn of Go, which Seata's polling would pass.
+// testOrders checks that the ORM's statements wait for a Go transaction's reservation. Seata's polling alone would
+// barge ahead of it.
 func (q queueTest) testOrders(t *testing.T) {
 	for _, style := range orderStyles {
 		t.Run(style, func(t *testing.T) {
@@ -240,7 +242,8 @@ func (q queueTest) testOrders(t *testing.T) {
 	}
 }
 
-// testSnapshot: a transaction that has waited for one row sees what was committed meanwhile in others.
+// testSnapshot checks that a transaction that has waited for one row sees the changes that were committed to other rows
+// during the wait.
 func (q queueTest) testSnapshot(t *testing.T) {
 	holder := q.hold(t, debitOf(2), debitOf(3))
 	steps := []sqlStep{text("UPDATE account SET money = money - 1 WHERE owner = 'owner2'"), text("SELECT money FROM account WHERE id = 3")}
@@ -250,14 +253,15 @@ func (q queueTest) testSnapshot(t *testing.T) {
 	assert.Equal(t, outcome{results: []string{"1", "0"}}, <-done)
 }
 
-// testErrors: the application gets the statement's own error, and not that of an aborted transaction.
+// testErrors checks that the application gets the statement's own error, not the error of an aborted transaction.
 func (q queueTest) testErrors(t *testing.T) {
 	o := <-q.run(t, q.begin(t), committed(text("UPDATE account SET money = 1 WHERE colour = 'red'"))...)
 	require.ErrorContains(t, o.err, "colour")
 	assert.NotContains(t, o.err.Error(), "aborted")
 }
 
-// testRelease: rows that no branch has locked are free when the local transaction ends, though the global one goes on.
+// testRelease checks that reserved rows that no branch has locked are released when the local transaction ends,
+// although the global transaction is still open.
 func (q queueTest) testRelease(t *testing.T) {
 	lock := text("SELECT money FROM account WHERE id = 2 FOR UPDATE")
 	miss := text("UPDATE account SET money = 1 WHERE id = 2 AND money > 5")
@@ -276,7 +280,8 @@ func (q queueTest) testRelease(t *testing.T) {
 	}
 }
 
-// testLimit: after the queue's limit a statement runs, and Seata fails it or lets it pass.
+// testLimit checks that a statement runs once it has waited for the queue's time limit. Seata's own lock check then
+// fails it or lets it pass.
 func (q queueTest) testLimit(t *testing.T) {
 	q.hold(t, debitOf(2))
 	began := time.Now()
@@ -287,7 +292,7 @@ func (q queueTest) testLimit(t *testing.T) {
 	assert.Equal(t, outcome{results: []string{"0"}}, <-miss)
 }
 
-// testDeadlock: the victim fails in time for the other to get its row.
+// testDeadlock checks that the deadlock's victim fails early enough for the other transaction to get its row.
 func (q queueTest) testDeadlock(t *testing.T) {
 	first := q.hold(t, debitOf(2))
 	victim := q.hold(t, debitOf(3))
@@ -298,7 +303,7 @@ func (q queueTest) testDeadlock(t *testing.T) {
 	assert.Equal(t, outcome{results: []string{"1"}}, <-done)
 }
 
-// testNoQueue: statements outside of global transactions meet a held row as they do without the starter.
+// testNoQueue checks that statements outside of global transactions treat a locked row as they do without the starter.
 func (q queueTest) testNoQueue(t *testing.T) {
 	q.hold(t, debitOf(2))
 	lock := committed(text("SELECT money FROM account WHERE id = 2 FOR UPDATE"))
@@ -306,7 +311,8 @@ func (q queueTest) testNoQueue(t *testing.T) {
 	assert.ErrorContains(t, (<-q.start(t, "/locked-statements", "", lock)).err, "LockWaitTimeoutException")
 }
 
-// testSpareConnection: with more callers than Hikari has connections, the holder can go on and roll back.
+// testSpareConnection checks that the lock holder can continue and roll back, even when there are more callers than
+// Hikari has connections.
 func (q queueTest) testSpareConnection(t *testing.T) {
 	const poolSize, callers = 10, 16
 	holder := q.hold(t, debitOf(1))
@@ -325,8 +331,8 @@ func (q queueTest) testSpareConnection(t *testing.T) {
 	assert.Empty(t, results[0].failures, "the first waiter")
 }
 
-// runInTime runs a scenario that races against the queue's limit. A busy machine can lose that race, so the scenario gets
-// several attempts. It returns why it has lost, or "".
+// runInTime runs a scenario that races against the queue's time limit. A busy machine can lose that race, so the
+// scenario gets several attempts. The scenario returns the reason why it was too slow, or "" on success.
 func runInTime(t *testing.T, name string, scenario func(t *testing.T) (late string)) {
 	const attempts = 4
 	var late string
@@ -340,8 +346,8 @@ func runInTime(t *testing.T, name string, scenario func(t *testing.T) (late stri
 	t.Errorf("%s, in each of %d attempts: %s", name, attempts, late)
 }
 
-// testUnrelated: with more waiters than Hikari has connections, an order from another account does not wait for them.
-// The waiters of the style by-owner have read first, and so cannot give their connections back.
+// testUnrelated checks that an order for another account is not delayed, even when there are more waiters than Hikari
+// has connections. The waiters of the style by-owner have already read, and so cannot give their connections back.
 func (q queueTest) testUnrelated(t *testing.T) {
 	const poolSize, callers = 10, 16
 	for _, style := range orderStyles {
@@ -382,8 +388,9 @@ func (q queueTest) waitingNow(t *testing.T) (xids []string) {
 	return xids
 }
 
-// testUnknownDeadline: for a caller that sends only the XID, a statement does not queue, and Seata's polling fails it.
-// A waiter whose caller is known to be patient began earlier, and outlasts it.
+// testUnknownDeadline checks that a statement does not queue if its caller sends only the XID, so that Seata's polling
+// fails it. Another waiter, whose caller is known to wait long enough, starts earlier and must still be waiting
+// afterwards.
 func (q queueTest) testUnknownDeadline(t *testing.T) {
 	lock := text("SELECT money FROM account WHERE id = 2 FOR UPDATE")
 	for name, steps := range map[string][]sqlStep{"transaction": committed(debitOf(2)), "for update": committed(lock)} {
@@ -413,7 +420,8 @@ func (q queueTest) testUnknownDeadline(t *testing.T) {
 	}
 }
 
-// testBurst: orders that keep one row for longer than the queue's limit in all do not fail, since their line moves.
+// testBurst sends orders that together hold one row for longer than the queue's time limit. None may fail, because the
+// queue keeps moving.
 func (q queueTest) testBurst(t *testing.T) {
 	const orders, payment = 50, 80 * time.Millisecond
 	runInTime(t, "transactional", func(t *testing.T) string {
@@ -428,7 +436,8 @@ func (q queueTest) testBurst(t *testing.T) {
 	})
 }
 
-// testLargeBatch: Seata repeats the condition for each entry of a batch, which is too deep for its parser.
+// testLargeBatch runs a batch with many entries. Seata repeats the condition for each entry, which nests too deeply for
+// its parser.
 func (q queueTest) testLargeBatch(t *testing.T) {
 	batch := sqlStep{SQL: "UPDATE account SET money = money - 1 WHERE id = ?"}
 	for id := range 8000 {
@@ -437,7 +446,8 @@ func (q queueTest) testLargeBatch(t *testing.T) {
 	assert.Equal(t, outcome{results: []string{"8000"}}, <-q.run(t, q.begin(t), committed(batch)...))
 }
 
-// testOneRow checks the books after a rush. How many orders fail depends on the machine, so BenchmarkStarter tells that.
+// testOneRow checks the balances after many concurrent orders. The number of failed orders depends on the machine, so
+// only BenchmarkStarter reports it.
 func (q queueTest) testOneRow(t *testing.T) {
 	for _, style := range orderStyles {
 		ofGo := make(chan sales)

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// startWithRaftRegistry runs a client with registry.type=raft, which has a login as Seata's servers require.
+// startWithRaftRegistry starts a client with registry.type=raft, and with the login that Seata's servers require.
 func startWithRaftRegistry(t *testing.T, version, address string) *javapeer.Peer {
 	testenv.NeedJava(t)
 	source := "peer/src/main/java"
@@ -31,7 +31,7 @@ func startWithRaftRegistry(t *testing.T, version, address string) *javapeer.Peer
 	for attempt := 1; ; attempt++ {
 		java := launch(t, classpath, main, "", "java-raft", "registry.type=raft", "registry.raft.serverAddr="+address,
 			"registry.raft.username=seata", "registry.raft.password=seata",
-			// Without the periodic refresh, only the watch can bring a new leader.
+			// Disable the periodic refresh, so that only the watch can report a new leader.
 			"registry.raft.metadataMaxAgeMs=3600000", "client.metadataMaxAgeMs=3600000")
 		failure := tryBegin(java).Error
 		if failure == "" {
@@ -46,7 +46,7 @@ func tryBegin(java *javapeer.Peer) javapeer.Answer {
 	return java.Do(javapeer.Command{"op": "begin", "name": "test", "timeout": ample})
 }
 
-// A client that is given one follower finds the leader, and ends its transaction at the next one.
+// A client that is given only a follower's address must find the leader, and end its transaction at the next leader.
 func TestUnmodifiedJavaClientFollowsTheLeader(t *testing.T) {
 	t.Parallel()
 	versions := []string{"2.5.0"}

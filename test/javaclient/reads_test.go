@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// underPreset2 opens the database for a further Go service, which lasts as long as the test.
+// underPreset2 opens the database under preset 2 for an additional Go service, which runs until the test ends.
 func (m *mixed) underPreset2(t *testing.T) *sql.DB {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{m.tc.Address()}, ApplicationID: "reader", Preset: 2, Without: ^client.CommittedReads})
 	require.NoError(t, err)
@@ -36,7 +36,7 @@ func (m *mixed) underPreset2(t *testing.T) *sql.DB {
 	return db
 }
 
-// testCommittedReads has Java change a row that a Go service under preset 2 loads and saves.
+// testCommittedReads makes Java change a row that a Go service under preset 2 loads and saves.
 func (m *mixed) testCommittedReads(t *testing.T) {
 	db := m.underPreset2(t)
 	const load, save = "SELECT money FROM account WHERE owner = 'ann'", "UPDATE account SET money = 0 WHERE owner = 'ann'"

@@ -24,10 +24,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// TestUnmodifiedJavaClientFindsUsInEtcd: an unmodified client with registry.type
-// etcd3 finds our servers there, meets no error when one leaves, and gets over one
-// that is killed. (It looks for nodes that come only after a minute, and then every
-// ten seconds: org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient.)
+// TestUnmodifiedJavaClientFindsUsInEtcd checks that an unmodified client with registry.type=etcd3 finds our servers in
+// etcd. It must get no error when a server leaves, and must recover when a server is killed.
+//
+// The client looks for new nodes only after a minute, and then every ten seconds; see
+// org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient.
 func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
 	t.Parallel()
 	e := testenv.Etcd(t)
@@ -43,9 +44,9 @@ func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
 	t.Run("begin and decide without branches", func(t *testing.T) { testNoBranches(t, java) })
 	t.Run("TCC", func(t *testing.T) { testTCC(t, java) })
 
-	// home begins a transaction and returns its coordinator. It is not decided: a
-	// client of Java sends the commit of a node that has just left to any other, as
-	// the nodes of Java share a store, which those of this release do not.
+	// home begins a transaction, and returns the address of its coordinator. It leaves the transaction undecided. If
+	// that node had just left, a Java client would send the commit to any other node, which works only if the nodes
+	// share a store. Java's nodes do, but the nodes in this test do not.
 	home := func() string {
 		x := begin(java)
 		return x[:strings.LastIndexByte(x, ':')]
@@ -53,7 +54,8 @@ func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
 	for _, tc := range all {
 		require.Eventually(t, func() bool { return home() == tc.Address() }, patience, time.Millisecond)
 	}
-	// forgotten tells whether Java has a node on its list no more: it asks each one there, at random.
+	// forgotten returns a condition that reports whether Java has removed a node from its list. Java picks a listed
+	// node at random, so the condition tries many times.
 	forgotten := func(ask func() bool) func() bool {
 		return func() bool {
 			for range 64 {
@@ -66,7 +68,7 @@ func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
 	}
 	require.NoError(t, leaving.Process().Signal(syscall.SIGTERM))
 	require.Eventually(t, forgotten(func() bool { return home() != leaving.Address() }), patience, 10*time.Millisecond, "a begin fails, or it is still listed")
-	leaving.Stop() // it need not wait for others
+	leaving.Stop() // it need not wait for other clients
 	for range 50 {
 		assert.NotEqual(t, leaving.Address(), home())
 	}
@@ -83,7 +85,8 @@ type silence struct{}
 
 func (silence) Printf(string, ...any) {}
 
-// keepInZooKeeper writes the document of Seata's configuration centre, where package client/naming/zookeeper reads it.
+// storeInZooKeeper writes the document of Seata's configuration centre to the path where the package
+// client/naming/zookeeper reads it.
 func keepInZooKeeper(t *testing.T, address, document string) {
 	c, _, err := zk.Connect([]string{address}, time.Minute, zk.WithLogger(silence{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
@@ -94,7 +97,7 @@ func keepInZooKeeper(t *testing.T, address, document string) {
 	require.NoError(t, err)
 }
 
-// The other registries are read in the same way.
+// An unmodified client must also find our servers in the other registries.
 func TestUnmodifiedJavaClientFindsUsInOtherRegistries(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -111,12 +114,12 @@ func TestUnmodifiedJavaClientFindsUsInOtherRegistries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			kind, address := name, start()
-			if name == "polaris" { // which speaks the protocol of Nacos
+			if name == "polaris" { // Polaris speaks the protocol of Nacos
 				kind = "nacos"
 			}
 			cluster := "default"
 			settings := []string{"registry." + kind + ".db=0"}
-			if kind == "zk" { // the client's settings are there, too
+			if kind == "zk" { // ZooKeeper also holds the client's settings
 				cluster = "east"
 				keepInZooKeeper(t, address, "service.vgroupMapping.default_tx_group="+cluster)
 				settings = append(settings, "config.type=zk", "config.zk.serverAddr="+address)
@@ -154,14 +157,14 @@ func TestUnmodifiedJavaClientFindsUsInEureka(t *testing.T) {
 	assert.True(t, strings.HasPrefix(begin(java), tc.Address()))
 }
 
-// Somebody maps the transaction group to our server's cluster in Seata's naming server, which then tells our server; from
-// then on an unmodified client finds it there.
+// An administrator maps the transaction group to our server's cluster in Seata's naming server, which then notifies our
+// server. From then on, an unmodified client must find our server there.
 func TestUnmodifiedJavaClientFindsUsInANamingServer(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")
 	}
 	t.Parallel()
-	address := testenv.SeataNamingServer(t).Addr() // forgets a node of which it has not heard for 3 s
+	address := testenv.SeataNamingServer(t).Addr() // it drops a node after 3 s without a heartbeat
 	tc := testenv.Qiao(t, "--registry-type", "seata", "--registry-namingserver-server-addr", address, "--registry-namingserver-cluster", "east",
 		"--registry-wait", "60s", "--registry-namingserver-heartbeat-period", "100ms")
 	response, err := http.Post("http://"+address+"/naming/v1/addGroup?namespace=public&clusterName=east&unitName=&vGroup=default_tx_group", "", nil)
@@ -176,7 +179,7 @@ func TestUnmodifiedJavaClientFindsUsInANamingServer(t *testing.T) {
 	assert.True(t, strings.HasPrefix(begin(java), tc.Address()))
 }
 
-// An unmodified client and ours learn from the same settings in Apollo where the coordinator is.
+// An unmodified Java client and our client must get the coordinator's address from the same settings in Apollo.
 func TestUnmodifiedJavaClientHasSettingsInApollo(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// How Java's resource manager answers an order.
+// These are the statuses with which Java's resource manager replies to a rollback request.
 const (
 	javaRolledBack = "PhaseTwo_Rollbacked"
 	javaTriesAgain = "PhaseTwo_RollbackFailed_Retryable"
@@ -29,7 +29,7 @@ func (m *mixed) run(t *testing.T, statements ...string) {
 	conn, err := m.plain.Conn(t.Context())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, conn.Close()) }()
-	// Zero dates are data of old applications.
+	// Allow zero dates, which occur in the data of old applications.
 	_, err = conn.ExecContext(t.Context(), "SET SESSION sql_mode = ''")
 	require.NoError(t, err)
 	for _, s := range statements {
@@ -40,7 +40,7 @@ func (m *mixed) run(t *testing.T, statements ...string) {
 	require.NoError(t, err)
 }
 
-// dump shows the rows of a query, a line each.
+// dump returns the result of a query as text, with one line for each row.
 func (m *mixed) dump(t *testing.T, query string, args ...any) string {
 	t.Helper()
 	rows, err := m.plain.Query(query, args...)
@@ -62,7 +62,7 @@ func (m *mixed) dump(t *testing.T, query string, args ...any) string {
 	return b.String()
 }
 
-// inGo and inJava run statements as one branch of x.
+// inGo runs statements in Go, as one branch of x. inJava does the same in Java.
 func (m *mixed) inGo(t *testing.T, x string, statements ...string) error {
 	ctx := xid.NewContext(t.Context(), x)
 	tx, err := m.goDB.BeginTx(ctx, nil)
@@ -80,7 +80,7 @@ func (m *mixed) inJava(x string, statements ...string) javapeer.Answer {
 	return m.java.Do(javapeer.Command{"op": "sql", "xid": x, "datasource": m.source, "statements": statements})
 }
 
-// branch is the only branch of x here.
+// branch returns the only branch that x has in this database.
 func (m *mixed) branch(t *testing.T, x string) rm.Branch {
 	t.Helper()
 	b := rm.Branch{XID: x, ResourceID: m.resource.ID()}
@@ -88,20 +88,20 @@ func (m *mixed) branch(t *testing.T, x string) rm.Branch {
 	return b
 }
 
-// undoInJava orders Java's resource manager to undo a branch.
+// undoInJava tells Java's resource manager to roll back a branch.
 func (m *mixed) undoInJava(b rm.Branch) (status string) {
 	return m.java.Must(javapeer.Command{"op": "undo", "datasource": m.source, "xid": b.XID, "branch": b.ID}).Status
 }
 
-// end ends x, whose branches are undone already.
+// end rolls back x, whose branches have already been undone.
 func (m *mixed) end(t *testing.T, x string) {
 	t.Helper()
 	require.Equal(t, "Rollbacked", m.java.Must(javapeer.Command{"op": "rollback", "xid": x}).Status)
 	m.run(t, "DELETE FROM undo_log WHERE log_status = 1")
 }
 
-// testForeignRecord: a record that only Java reads leaves the transaction in
-// sight, to be rolled back when somebody can.
+// testForeignRecord uses an undo record that only Java can read. The transaction must stay visible, and be rolled back
+// as soon as a service can read the record.
 func (m *mixed) testForeignRecord(t *testing.T) {
 	before := accounts(t, m.plain)
 	x := begin(m.java)
@@ -124,8 +124,7 @@ func (m *mixed) testForeignRecord(t *testing.T) {
 	m.noUndoLeft(t)
 }
 
-// testColumns has each side roll back what the other wrote, for every type of
-// column.
+// testColumns makes each language roll back the other's changes, for every column type.
 func (m *mixed) testColumns(t *testing.T, server string) {
 	captures := newCaptures(t, server)
 	for i, c := range columns {
@@ -138,8 +137,8 @@ func (m *mixed) testColumns(t *testing.T, server string) {
 	captures.close(t)
 }
 
-// testGoRecord: Java restores exactly what Go wrote down, also where its own
-// record would have lost it, or leaves the record to Go.
+// testGoRecord checks that Java either restores exactly the values in Go's undo record, or leaves the record to Go.
+// This includes values that Java's own record would have lost.
 func (m *mixed) testGoRecord(t *testing.T, c column, table, before string) {
 	x := begin(m.java)
 	defer m.end(t, x)
@@ -161,7 +160,7 @@ func (m *mixed) testGoRecord(t *testing.T, c column, table, before string) {
 	assert.Equal(t, "0\n", m.dump(t, "SELECT COUNT(*) FROM undo_log WHERE xid = ?", x))
 }
 
-// testJavaRecord: Go restores all that is in Java's record.
+// testJavaRecord checks that Go restores everything that Java's undo record contains.
 func (m *mixed) testJavaRecord(t *testing.T, c column, table, before string, captures *captures) {
 	x := begin(m.java)
 	defer m.end(t, x)
@@ -181,7 +180,8 @@ func (m *mixed) testJavaRecord(t *testing.T, c column, table, before string, cap
 	assert.Equal(t, "0\n", m.dump(t, "SELECT COUNT(*) FROM undo_log WHERE xid = ?", x))
 }
 
-// testExtendedRecord: Java keeps a record that is marked for newer readers, and has the coordinator retry.
+// testExtendedRecord checks that Java keeps an undo record that is marked for newer readers, and asks the coordinator
+// to retry.
 func (m *mixed) testExtendedRecord(t *testing.T) {
 	m.run(t, "CREATE TABLE marked (id BIGINT PRIMARY KEY)")
 	x := begin(m.java)

@@ -15,12 +15,14 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// rollbackWait is how long the Go SDK waits for the branches of a rollback before it repeats the request, which may then be
-// answered while they still run. It is a ninth of the default TMTimeout. For the branches of a commit the SDK waits longer.
+// rollbackWait is how long the Go SDK waits for the branches of a rollback before it repeats the request. The reply to
+// the repeated request may arrive while the branches are still running. The value is a ninth of the default TMTimeout.
+// For a commit, the SDK waits longer.
 const rollbackWait = 30 * time.Second / 9
 
-// runInGo runs a global transaction, and returns when its branches have answered. Run itself must see to that, unless they are slow,
-// as a JVM on a busy machine is in its first phase two.
+// runInGo runs a global transaction, and returns when its branches have finished phase two. Run itself must ensure
+// that, unless the branches are slow, as a JVM on a busy machine is in its first phase two. Only then does runInGo wait
+// in addition.
 func runInGo(t *testing.T, c *client.Client, name string, fn func(context.Context) error) error {
 	t.Helper()
 	var x string

@@ -21,7 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// travel is a machine for both engines: each service may be told to refuse.
+// travel is a state machine for both saga engines. Input parameters can make each of its services refuse.
 const travel = `{"Name": "travel", "StartState": "Hotel", "Version": "1", "States": {
   "Hotel": {"Type": "ServiceTask", "ServiceName": "demo", "ServiceMethod": "book", "CompensateState": "CancelHotel",
     "Input": [{"what": "hotel", "refuse": "$.[hotelRefuses]"}], "Output": {"hotel": "$.[what]"}, "Next": "Flight"},
@@ -49,15 +49,15 @@ func (refusingDemo) answer(input map[string]any) (map[string]any, error) {
 func (d refusingDemo) Book(input map[string]any) (map[string]any, error)   { return d.answer(input) }
 func (d refusingDemo) Cancel(input map[string]any) (map[string]any, error) { return d.answer(input) }
 
-// TestBothEnginesShareALog: what one engine leaves, the other reads, goes on with and
-// undoes; with both of Seata's JSON parsers.
+// TestBothEnginesShareALog checks that each engine can read, continue and compensate the sagas that the other has
+// logged. It runs with both of Seata's JSON parsers.
 func TestBothEnginesShareALog(t *testing.T) {
 	t.Parallel()
 	testenv.NeedJava(t)
 	classpath, err := program()
 	require.NoError(t, err)
 	java := javapeer.Launch(t, javapeer.Program{Classpath: classpath, Main: "qiao.Sagas", Options: []string{
-		"-Dfile.encoding=UTF-8", "-Dservice.default.grouplist=127.0.0.1:8091", // where nobody is asked
+		"-Dfile.encoding=UTF-8", "-Dservice.default.grouplist=127.0.0.1:8091", // this address is never contacted
 	}})
 	for _, parser := range []string{"fastjson", "jackson"} {
 		t.Run(parser, func(t *testing.T) { testSharedLog(t, java, parser) })
@@ -127,8 +127,8 @@ func testSharedLog(t *testing.T, peer *javapeer.Peer, parser string) {
 	}
 }
 
-// startLong runs a saga whose start parameters just fit into their column, so that the
-// variables do not.
+// startLong runs a saga whose start parameters just fit into their column, so that its variables are too long for
+// theirs.
 func startLong(t *testing.T, e *saga.Engine, db *sql.DB, parser string) *saga.Saga {
 	t.Helper()
 	params := map[string]any{"carRefuses": "true", "cancelRefuses": "true", "long": ""}
@@ -147,7 +147,7 @@ func startLong(t *testing.T, e *saga.Engine, db *sql.DB, parser string) *saga.Sa
 	return long
 }
 
-// runsOf shows a saga as Sagas.java does.
+// runsOf formats the steps and the status of a saga as Sagas.java does.
 func runsOf(s *saga.Saga) []string {
 	var lines []string
 	for _, r := range s.States {
@@ -164,8 +164,8 @@ func runsOf(s *saga.Saga) []string {
 	return append(lines, "= "+string(s.Status)+" "+compensation)
 }
 
-// javaSagas opens Java's engine, and returns what has it carry out commands: the runs by
-// the ids of the sagas.
+// javaSagas opens Java's engine, and returns a function that sends it commands. That function returns the formatted
+// steps by saga id.
 func javaSagas(t *testing.T, peer *javapeer.Peer, dsn, parser, dir string) func(commands ...string) map[string][]string {
 	t.Helper()
 	peer.Must(javapeer.Command{"parser": parser, "dir": dir, "url": testenv.JDBC(t, dsn)})

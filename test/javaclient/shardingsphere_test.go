@@ -61,7 +61,7 @@ func startShardedBank(t *testing.T, classpath string) (b shardedBank) {
 	return b
 }
 
-// expect waits for phase two, and compares one account of each database.
+// expect waits for phase two, and then checks the balance of one account in each database.
 func (b shardedBank) expect(t *testing.T, story string, want ...int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -80,7 +80,7 @@ func TestShardingSphere(t *testing.T) {
 		testenv.NeedJava(t)
 		classpath, err := javapeer.Compile("shardingsphere", "shardingsphere/Sharded.java")
 		require.NoError(t, err)
-		testenv.MySQL(t) // installs it
+		testenv.MySQL(t) // installs MySQL
 		testenv.RunInNamespace(t, classpathVariable+"="+classpath, testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
 		return
 	}

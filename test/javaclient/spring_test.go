@@ -28,25 +28,25 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// banks are a bank in Go and one that is a Spring Boot service with Seata's
-// starters, each with a database of its own. They reach each other over HTTP.
+// banks is a bank in Go and a bank that is a Spring Boot service with Seata's starters. Each has its own database, and
+// they call each other over HTTP.
 type banks struct {
 	app *client.Client
-	// db is the Go bank's, and takes part in global transactions.
+	// db is the Go bank's data source for global transactions.
 	db *sql.DB
-	// plain and plainSpring reach the databases of both without transactions.
+	// plain and plainSpring access the databases of the Go bank and the Spring bank outside of global transactions.
 	plain, plainSpring *sql.DB
-	// url and spring are the addresses of both.
+	// url is the address of the Go bank, and spring is the address of the Spring bank.
 	url, spring string
 	web         *http.Client
-	// seen are the transactions so far, and how they must end.
+	// seen maps the XID of each transaction so far to its expected final status.
 	seen map[string]protocol.GlobalStatus
 }
 
-// nobody stands for the XID of a service outside of any transaction.
+// noXID is the XID that a bank reports when it is outside of any transaction.
 const nobody = "null"
 
-// Every story is told to one JVM: Spring takes seconds to start.
+// All subtests share one JVM, because Spring takes seconds to start.
 func TestSpringBootService(t *testing.T) {
 	t.Parallel()
 	b := startBanks(t)
@@ -69,8 +69,8 @@ func TestSpringBootService(t *testing.T) {
 	b.settled(t)
 }
 
-// settled waits until no undo record is left. Java's worker that deletes them after a commit can win a
-// deadlock against a rollback, which is then repeated: its caller does not find the rows restored.
+// awaitSettled waits until no undo record is left. Java's worker that deletes the records after a commit can win a
+// deadlock against a rollback. That rollback is then repeated later, so its caller may not yet find the rows restored.
 func (b *banks) settled(t *testing.T) {
 	t.Helper()
 	assert.Eventually(t, func() bool { return undoRows(t, b.plain)+undoRows(t, b.plainSpring) == 0 },
@@ -107,8 +107,8 @@ func startBanks(t *testing.T) *banks {
 	return b
 }
 
-// add is the Go bank: it adds money in the caller's transaction, and answers as
-// Spring's does.
+// add is the Go bank's HTTP handler. It adds money in the caller's transaction, and replies with the XID, as the Spring
+// bank does.
 func (b *banks) add(w http.ResponseWriter, r *http.Request) {
 	result, err := b.db.ExecContext(r.Context(), "UPDATE account SET money = money + ? WHERE owner = ?",
 		r.FormValue("money"), r.FormValue("owner"))
@@ -130,7 +130,7 @@ func (b *banks) add(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, x)
 }
 
-// ask calls a bank. What it answers to a failure is in the error.
+// call sends a request to a bank, and returns the reply's body. A failure reply is also returned as a *refusal.
 func (b *banks) ask(ctx context.Context, address string, arguments url.Values) (string, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, address+"?"+arguments.Encode(), nil)
 	if err != nil {
@@ -148,7 +148,7 @@ func (b *banks) ask(ctx context.Context, address string, arguments url.Values) (
 	return string(body), err
 }
 
-// refusal is a bank's answer that something failed.
+// refusal is the error for a bank's failure reply.
 type refusal struct{ text string }
 
 func (r *refusal) Error() string { return "the bank failed: " + r.text }
@@ -170,7 +170,7 @@ func (b *banks) total(t *testing.T) (sum int) {
 	return sum
 }
 
-// oneXID is the XID that a text names, twice: once for each bank.
+// oneXID checks that text ends with the same XID twice, once from each bank, and returns that XID.
 func oneXID(t *testing.T, text string) string {
 	t.Helper()
 	words := strings.Fields(text)
@@ -183,7 +183,7 @@ func oneXID(t *testing.T, text string) string {
 	return mine
 }
 
-// testBegunBySpring: an annotated method of a bean moves money here.
+// In testBegunBySpring, an annotated method of a Spring bean begins a transaction, and moves money to the Go bank.
 func (b *banks) testBegunBySpring(t *testing.T, via string) {
 	here := accounts(t, b.plain)["ann"]
 	there := accounts(t, b.plainSpring)["ann"]
@@ -214,8 +214,7 @@ func (b *banks) testBegunBySpring(t *testing.T, via string) {
 	b.settled(t)
 }
 
-// transfer begins a transaction in Go, in which money leaves the Go bank and
-// Spring is asked for the rest.
+// transfer begins a transaction in Go, debits the Go bank, and calls Spring for the rest of the transfer.
 func (b *banks) transfer(t *testing.T, path string, arguments url.Values, end error) (answer string, err error) {
 	err = runInGo(t, b.app, "go-transfer", func(ctx context.Context) error {
 		mine, err := b.ask(ctx, b.url, moving("bob", -10))
@@ -255,8 +254,8 @@ func (b *banks) testBegunByGo(t *testing.T) {
 	b.settled(t)
 }
 
-// testThere: Spring's annotated method joins the transaction that Go began, and
-// carries it back to Go. The money goes from bob to Spring's ann to ours.
+// testThroughSpringToGo checks that Spring's annotated method joins a transaction that Go began, and propagates it back
+// to Go. The money goes from bob to ann at the Spring bank, and then to ann at the Go bank.
 func (b *banks) testThere(t *testing.T) {
 	for _, via := range []string{"rest", "feign"} {
 		before := accounts(t, b.plain)
@@ -277,19 +276,19 @@ func (b *banks) testThere(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, oneXID(t, answer), strings.Fields(answer)[0])
 		assert.Equal(t, before["ann"]+10, accounts(t, b.plain)["ann"])
-		_, err = b.plainSpring.Exec("UPDATE account SET money = money + 10 WHERE owner = 'ann'") // what bob gave
+		_, err = b.plainSpring.Exec("UPDATE account SET money = money + 10 WHERE owner = 'ann'") // the amount that bob has paid
 		require.NoError(t, err)
 	}
 }
 
-// testOutside: after all that no thread of either bank is in a transaction.
+// testOutside checks that, after the other subtests, no thread of either bank is still bound to a transaction.
 func (b *banks) testOutside(t *testing.T) {
 	for address, money := range map[string]int{b.url: 1, b.spring + "/add": -1} {
 		answer, err := b.ask(t.Context(), address, moving("ann", money))
 		require.NoError(t, err)
 		assert.Equal(t, nobody, answer)
 	}
-	for range 32 { // Tomcat takes its threads in turn
+	for range 32 { // Tomcat uses its threads in turn
 		response, err := http.Get(b.spring + "/xid")
 		require.NoError(t, err)
 		body, err := io.ReadAll(response.Body)

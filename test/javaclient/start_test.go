@@ -16,9 +16,9 @@ const patience = javapeer.Timeout
 // program is the class path of the compiled Java programs, which share their libraries.
 var program = sync.OnceValues(func() (string, error) { return javapeer.Compile("peer", "peer/src/main/java") })
 
-// Start runs a Java client named app against the coordinator at address. It is
-// stopped when the test ends, however that ends; its log is shown when the test
-// has failed. Settings are Seata's own, as "name=value", or the JVM's.
+// Start runs a Java client named app against the coordinator at address. The client is stopped when the test ends, and
+// its log is printed if the test has failed. Each setting has the form "name=value", and is either Seata's or the
+// JVM's.
 func Start(t testing.TB, address, app string, settings ...string) *javapeer.Peer {
 	t.Helper()
 	testenv.NeedJava(t)
@@ -29,7 +29,8 @@ func Start(t testing.TB, address, app string, settings ...string) *javapeer.Peer
 	return launch(t, classpath, "qiao.Peer", address, app, settings...)
 }
 
-// StartFinding is Start for a client that finds coordinators in a registry of a type: etcd3, zk, redis, nacos, consul, eureka or seata.
+// StartFinding is like Start, for a client that finds coordinators in a registry. kind is etcd3, zk, redis, nacos,
+// consul, eureka or seata.
 func StartFinding(t testing.TB, kind, address, app string, settings ...string) *javapeer.Peer {
 	t.Helper()
 	testenv.NeedJava(t)
@@ -43,7 +44,7 @@ func StartFinding(t testing.TB, kind, address, app string, settings ...string) *
 	return launch(t, classpath, "qiao.Peer", "", app, append(settings, "registry.type="+kind, "registry."+kind+".serverAddr="+address)...)
 }
 
-// StartOld is Start for a client of io.seata's, which knows AT only.
+// StartOld is like Start, for an old client (package io.seata). That program supports only AT.
 func StartOld(t testing.TB, version, address, app string, settings ...string) *javapeer.Peer {
 	t.Helper()
 	testenv.NeedJava(t)

@@ -27,7 +27,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// stack is what the Spring service in the directory stock runs on.
+// stack is the ORM, database and Seata version of the Spring service in the directory stock.
 type stack struct {
 	// orm is mybatis or jpa.
 	orm, database, seata string
@@ -134,7 +134,7 @@ func (s *stock) post(ctx context.Context, address string, body io.Reader) ([]byt
 	return answer, err
 }
 
-// order takes 1 from an account, waits for a payment, and then commits unless that is declined.
+// order is a transaction that debits an account by 1, waits for a payment, and commits unless the payment is declined.
 type order struct {
 	style    string
 	account  int
@@ -163,7 +163,7 @@ func (s *stock) inGo(ctx context.Context, o order) error {
 		if err := s.debit(ctx, o); err != nil {
 			return err
 		}
-		time.Sleep(o.payment) // the workload's call of another service
+		time.Sleep(o.payment) // simulates a call to another service
 		if o.declined {
 			return errDeclined
 		}
@@ -187,14 +187,15 @@ func (s *stock) debit(ctx context.Context, o order) error {
 	return tx.Commit()
 }
 
-// load is callers that order again and again.
+// load is a workload of callers that place one order after another.
 type load struct {
 	callers int
 	// next returns a caller's next order, or false at the end. Callers count from 1.
 	next func(caller int) (order, bool)
 }
 
-// onOneRow has all callers order from one account while more is true. A tenth of the orders roll back.
+// onOneRow returns a load in which all callers order from one account as long as more returns true. A tenth of the
+// orders roll back.
 func onOneRow(callers int, style string, payment time.Duration, more func() bool) load {
 	return load{callers, func(int) (order, bool) { return order{style, 1, payment, rand.IntN(10) == 0}, more() }}
 }
@@ -237,7 +238,7 @@ func (s *stock) sell(ctx context.Context, place seller, l load) (result sales) {
 	return result
 }
 
-// checkBooks waits for all rollbacks. The accounts must then lack just what was sold.
+// checkBooks waits for all rollbacks, and checks that the accounts were debited by exactly the committed orders.
 func (s *stock) checkBooks(t testing.TB) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {

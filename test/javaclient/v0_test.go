@@ -14,8 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// A client of Seata 0.6.1, unmodified, speaks frames of version 0 and always
-// merges its requests.
+// An unmodified client of Seata 0.6.1 sends frames of version 0, and always merges its requests.
 func TestUnmodifiedJavaClientOfVersion0(t *testing.T) {
 	t.Parallel()
 	testenv.NeedJava(t)
@@ -23,7 +22,7 @@ func TestUnmodifiedJavaClientOfVersion0(t *testing.T) {
 	classpath, err := javapeer.Compile("v0", "v0/src/main/java/qiao/Old.java")
 	require.NoError(t, err)
 	var out, log javapeer.Log
-	java := testenv.Java(classpath, "--add-opens=java.base/java.lang=ALL-UNNAMED", // its proxies need what Java 8 allowed
+	java := testenv.Java(classpath, "--add-opens=java.base/java.lang=ALL-UNNAMED", // its proxies need the reflective access of Java 8
 		"-Dservice.default.grouplist="+tc.Address(), "qiao.Old")
 	java.Stdout, java.Stderr = &out, &log
 	require.NoError(t, java.Start())

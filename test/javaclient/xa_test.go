@@ -26,7 +26,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// prepared is a Go service and a Java service on one database under XA.
+// xaServices is a Go service and a Java service that use one database in XA mode.
 type prepared struct {
 	t           *testing.T
 	dialect     schema.Dialect
@@ -72,7 +72,7 @@ func (p *prepared) begin() (context.Context, string) {
 	return xid.NewContext(p.t.Context(), x), x
 }
 
-// goChanges and javaChanges each prepare a branch.
+// goChanges prepares a branch in Go. javaChanges does the same in Java.
 func (p *prepared) goChanges(ctx context.Context, id, delta int) {
 	p.t.Helper()
 	_, err := p.goDB.ExecContext(ctx, fmt.Sprintf("UPDATE account SET money = money + %d WHERE id = %d", delta, id))
@@ -94,8 +94,8 @@ func (p *prepared) inDoubt(x string) []datasource.PreparedBranch {
 	return slices.DeleteFunc(branches, func(b datasource.PreparedBranch) bool { return b.XID != x })
 }
 
-// detached waits until no session of the database has a transaction any more: on
-// MariaDB another must not touch a prepared branch before.
+// awaitDetached waits until no session of the database has a transaction. On MariaDB, another session must not touch a
+// prepared branch before then.
 func (p *prepared) detached() {
 	p.t.Helper()
 	if p.dialect != datasource.MySQL {
@@ -114,8 +114,9 @@ func (p *prepared) money() string {
 	return fmt.Sprint(a, " ", b)
 }
 
-// testXA: Go and Java branches of one transaction on one database end alike, and each
-// side's resource manager finishes what the other prepared: Go when Java has died.
+// testXA checks that the Go and Java branches of one transaction on one database get the same outcome, and that each
+// resource manager can finish a branch that the other prepared. Call the returned functions after Java has died, to
+// test this for Go.
 func (s javaService) testXA(t *testing.T) (left []func(t *testing.T)) {
 	maria := s.startPrepared(t, datasource.MySQL, testenv.MariaDB(t))
 	postgres := s.startPrepared(t, datasource.PostgreSQL, testenv.PostgreSQL(t))
@@ -152,12 +153,12 @@ func (p *prepared) testBoth(t *testing.T) {
 	assert.Equal(t, "80 110", p.money())
 }
 
-// leaveToGo has Java prepare branches. When it has died, end has Go finish them.
+// leaveToGo makes Java prepare branches. Call end after Java has died, to make Go finish them.
 func (p *prepared) leaveToGo() (end func(t *testing.T)) {
 	_, committed := p.begin()
 	p.javaChanges(committed, 1, 10)
 	rolledBack := ""
-	if p.dialect == datasource.PostgreSQL { // on MariaDB the pool gives Java the prepared session again
+	if p.dialect == datasource.PostgreSQL { // on MariaDB, Java's pool would reuse the session that is still prepared
 		_, rolledBack = p.begin()
 		p.javaChanges(rolledBack, 2, 10)
 	}

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	// ample is a time-out that no story meets.
+	// ampleTimeout is a timeout that no scenario reaches.
 	ample = 10 * time.Minute
-	// short is one that stories wait for, where they can begin again if it passes too early.
+	// shortTimeout is for scenarios that wait for a timeout. They must be able to start again if it expires too early.
 	short = 4 * time.Second
 )
 
@@ -88,7 +88,7 @@ var storiesOfAT = []story{
 		},
 		want: outcome{errors: "errStop tm.ErrHeuristic", rows: "1=77 2=20 3=30 / 1=10 2=20 3=30", undo: 1,
 			locked: true, status: protocol.StatusRollbackFailed},
-		onJava: func(want *outcome) { want.status = protocol.StatusRollbackFailed }, // this it keeps
+		onJava: func(want *outcome) { want.status = protocol.StatusRollbackFailed }, // Java does not forget this status
 	},
 	{
 		name: "a branch that is reported failed gets no order", tell: func(e *env) error {
@@ -116,8 +116,8 @@ var storiesOfAT = []story{
 	},
 }
 
-// transferEverything has an UPDATE, an INSERT and a DELETE in one local
-// transaction, and a single statement in the other database.
+// transferEverything runs an UPDATE, an INSERT and a DELETE in one local transaction, and a single statement in the
+// other database.
 func (e *env) transferEverything(ctx context.Context) error {
 	tx, err := e.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -138,21 +138,22 @@ func (e *env) transferEverything(ctx context.Context) error {
 	return e.addOther(ctx, 1, 1)
 }
 
-// testIdle: a coordinator closes a connection on which it hears nothing for 15 s.
+// testIdle checks that an idle client keeps its connection, although a coordinator closes a connection after 15 s
+// without a message.
 func testIdle(e *env) error {
 	var again atomic.Int32
 	e.relay.Set(relay.Trap{Message: protocol.TypeRegisterTM, Nth: 1, Fate: relay.Delivered, Act: func() { again.Add(1) }})
-	time.Sleep(17 * time.Second) // two more than the coordinator waits
+	time.Sleep(17 * time.Second) // two seconds more than the coordinator's idle limit
 	err := e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 	assert.Zero(e.t, again.Load(), "it is the connection of the beginning")
 	return err
 }
 
-// testGone: the application that changed the row disappears; another one on
-// the same database carries the rollback out.
+// testGone stops the application that changed a row. Another application on the same database must perform the
+// rollback.
 func testGone(e *env) error {
 	first := e.app
-	e.app = e.openOther() // begins the transaction, since Close would roll back one of the first
+	e.app = e.openOther() // begins the transaction, because first.Close would roll back a transaction begun by first
 	tx := e.undecided(func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 	ctx, cancel := tx.Bind(e.t.Context())
 	defer cancel()
@@ -163,10 +164,11 @@ func testGone(e *env) error {
 	return context.Cause(ctx)
 }
 
-// heldRows are those of a holder that committed.
+// heldRows are the rows after the lock holder has committed.
 const heldRows = "1=11 2=20 3=30 / 1=10 2=20 3=30"
 
-// testSeparators asks for rows as Java's client writes their keys, and for a row that the branch locks after them.
+// testSeparators checks the locks of keys that contain separators, written as Java's client writes them. It also checks
+// a row that the branch locks after those keys.
 func testSeparators(e *env) error {
 	keys := []string{"red,XL", " ,b", "c;longer", "d;e:f", "last"}
 	e.must(e.plain, "CREATE TABLE sku (code VARCHAR(20) PRIMARY KEY)")
@@ -214,7 +216,7 @@ var storiesOfLocks = []story{
 			return e.conflict(func(ctx context.Context) error { return e.add(ctx, 1, 100) })
 		},
 		want:   outcome{errors: "errHolder rm.ErrLockConflict", rows: heldRows, status: protocol.StatusRollbacked},
-		onJava: func(want *outcome) { want.errors = "rm.ErrLockConflict" }, // it tells no holder
+		onJava: func(want *outcome) { want.errors = "rm.ErrLockConflict" }, // Java does not name the holder
 	},
 	{
 		name: "a local transaction gives up", tell: func(e *env) error {
@@ -257,7 +259,7 @@ var storiesOfLocks = []story{
 	},
 }
 
-// holder is an open transaction that has added 1 to row 1.
+// holder returns an open transaction that has added 1 to row 1.
 func (e *env) holder() *tm.Tx {
 	e.t.Helper()
 	holder := e.begin(ample)
@@ -265,7 +267,7 @@ func (e *env) holder() *tm.Tx {
 	return holder
 }
 
-// conflict runs fn in a transaction beside a holder, which commits afterwards.
+// conflict runs fn in a transaction while another transaction holds row 1. The holder commits afterwards.
 func (e *env) conflict(fn func(ctx context.Context) error) error {
 	holder := e.holder()
 	err := e.global(ample, fn)
@@ -289,7 +291,7 @@ func (e *env) local(ctx context.Context, statement string) error {
 	return tx.Commit()
 }
 
-// testUniqueValue: the locks of unique values are texts that no other client writes.
+// testUniqueValue tests the locks on unique values, whose lock keys have a form that no other client sends.
 func testUniqueValue(e *env) error {
 	e.must(e.plain, "CREATE TABLE code (id BIGINT PRIMARY KEY, name VARCHAR(20) NOT NULL UNIQUE)")
 	e.must(e.plain, "INSERT INTO code VALUES (1, 'one')")
@@ -308,9 +310,9 @@ func testUniqueValue(e *env) error {
 	return conflict
 }
 
-// testHolderRollsBack: the holder's rollback waits for a row that a stranger to
-// all this has locked, and may need the row that a local transaction has locked.
-// That one is told at once where the coordinator can tell.
+// testHolderRollsBack blocks the holder's rollback on a row that a plain transaction has locked. The rollback may also
+// need the row that a second global transaction has locked in the database. That transaction must fail immediately if
+// the coordinator can report this case.
 func testHolderRollsBack(e *env) error {
 	holder := e.holder()
 	require.NoError(e.t, e.add(xid.NewContext(e.t.Context(), holder.XID()), 2, 1))
@@ -367,13 +369,13 @@ var storiesOfTimeouts = []story{
 		},
 		want: outcome{errors: "tm.ErrRolledBack tm.ErrTimedOut", rows: untouched, calls: "rollback",
 			status: protocol.StatusTimeoutRollbacked},
-		// It has forgotten the transaction, and says so alike of a committed one.
+		// Java has forgotten the transaction, and would give the same reply for a committed transaction.
 		onJava: func(want *outcome) { want.errors = "tm.ErrNotFound tm.ErrOutcomeUnknown" },
 	},
 }
 
-// lateCommit commits a transaction with a branch whose orders fail so; the request is held
-// until the transaction has one of the statuses.
+// lateCommit commits a transaction with a branch whose phase-two requests fail with failure. It delays the commit
+// request until the transaction has one of the statuses.
 func (e *env) lateCommit(failure error, statuses ...protocol.GlobalStatus) error {
 	s, _, err := e.commitInTime(e.t.Context(), short, failure, func(x string, _ time.Duration) {
 		e.hold(protocol.TypeGlobalCommit, func() { awaitStatus(e.t, e.participant, x, statuses...) })
@@ -382,8 +384,9 @@ func (e *env) lateCommit(failure error, statuses ...protocol.GlobalStatus) error
 	return err
 }
 
-// commitInTime commits a transaction with a branch whose orders fail so. trap sets a trap for the request, or for its answer.
-// On a busy machine the time-out may pass before the request leaves: another transaction then has twice the time.
+// commitInTime commits a transaction with a branch whose phase-two requests fail with failure. trap sets a relay trap
+// for the commit request or its reply. On a busy machine, the timeout may expire before the request is sent.
+// commitInTime then starts again with twice the timeout.
 func (e *env) commitInTime(ctx context.Context, timeout time.Duration, failure error, trap func(x string, timeout time.Duration)) (*stub, *tm.Tx, error) {
 	e.t.Helper()
 	for ; ; timeout *= 2 {

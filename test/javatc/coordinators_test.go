@@ -16,36 +16,37 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Variable names the environment variable that points the stories at a running
-// Java coordinator, host:port, such as one of a version that has to be built by
-// hand. It is not killed, so the stories about that are told to ours only.
+// Variable names the environment variable that points the scenarios at a running Java coordinator (host:port), for
+// example a version that must be built by hand. That coordinator is never killed, so the scenarios that kill a
+// coordinator then run only against ours.
 const Variable = "QIAO_TEST_JAVA_TC_ADDRESS"
 
-// coordinator is one that the stories are told to.
+// coordinator is a coordinator that the scenarios run against.
 type coordinator struct {
 	name string
-	// java: it is Seata's own.
+	// java is true for Seata's own coordinator.
 	java    bool
 	address string
-	// kill and restart are nil where a coordinator must be left alone.
+	// kill and restart are nil if the coordinator must not be stopped.
 	kill, restart func()
 }
 
-// startJava starts a Java coordinator, or returns nil and the one that Variable names.
+// startJava starts a Java coordinator. If Variable is set, it returns a nil process and the coordinator at that address
+// instead.
 func startJava(t *testing.T) (*testenv.JavaCoordinator, *coordinator) {
 	t.Helper()
 	if address := os.Getenv(Variable); address != "" {
 		return nil, &coordinator{name: "Java", java: true, address: address}
 	}
 	java := testenv.JavaTC(t, testenv.JavaTCOptions{Properties: map[string]string{
-		// Off by default. It must make no difference to a client that sends
-		// its requests one by one, which ours does.
+		// This is off by default. It must make no difference to a client that sends its requests one by one, as ours
+		// does.
 		"transport.enableTcServerBatchSendResponse": "true",
 	}})
 	return java, &coordinator{name: "Java", java: true, address: java.Address(), kill: java.Kill, restart: java.Restart}
 }
 
-// ours is a coordinator of ours in a process of its own, which dies with this one.
+// qiaoProcess is a Qiao coordinator in a child process, which dies with the test process.
 type ours struct {
 	t            *testing.T
 	dir, program string
@@ -60,7 +61,7 @@ func startOurs(t *testing.T) *ours {
 	return s
 }
 
-// prepareOurs is for a start later.
+// prepareOurs returns a coordinator that has not been started yet.
 func prepareOurs(t *testing.T) *ours {
 	t.Helper()
 	s := &ours{t: t, dir: t.TempDir(), program: testenv.QiaoProgram(t), address: testenv.FreeAddress(t)}
@@ -74,8 +75,8 @@ func prepareOurs(t *testing.T) *ours {
 	return s
 }
 
-// start runs it on its data; after the first time on the address it had. It keeps the default limit for idle connections, which is
-// Java's, because testIdle tells the same story on both.
+// start runs the coordinator on its data directory. A restart uses the same address. The limit for idle connections
+// keeps its default, which equals Java's, because testIdle runs against both.
 func (s *ours) start(more ...string) {
 	s.t.Helper()
 	portFile := filepath.Join(s.dir, "port")
@@ -95,11 +96,11 @@ func (s *ours) start(more ...string) {
 	}, patience, 10*time.Millisecond, "our coordinator does not get ready: see its log")
 }
 
-// kill ends it as kill -9 does.
+// kill stops the process as kill -9 does.
 func (s *ours) kill() {
 	if s.cmd == nil {
 		return
 	}
-	_ = s.cmd.Process.Kill() // fails only when it has ended
+	_ = s.cmd.Process.Kill() // fails only if the process has already exited
 	_ = s.cmd.Wait()
 }

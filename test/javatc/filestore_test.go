@@ -25,11 +25,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// importJava stops a Java coordinator, imports its file store, and starts ours on
-// that under its address.
+// importJava stops a Java coordinator, imports its file store, and starts our coordinator on the imported data at the
+// same address.
 func importJava(t *testing.T, tc *testenv.JavaCoordinator, s *ours) *coordinator {
 	t.Helper()
-	// A look at the files is allowed while Java runs.
+	// A dry run may read the files while Java is running.
 	seen, err := exec.Command(s.program, "store", "import", "--from-java-file", tc.StoreDir(), "--dry-run").CombinedOutput()
 	require.NoError(t, err, "%s", seen)
 	tc.Kill()
@@ -41,8 +41,8 @@ func importJava(t *testing.T, tc *testenv.JavaCoordinator, s *ours) *coordinator
 	return &coordinator{name: "ours", address: s.address}
 }
 
-// Transactions that ours has begun end, with the application going on, when its store
-// moves from the embedded log into a database.
+// Our coordinator must finish its open transactions after its store is copied from the embedded log to a database. The
+// application keeps running meanwhile.
 func TestOursFinishesWhatWasCopied(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -62,8 +62,7 @@ func TestOursFinishesWhatWasCopied(t *testing.T) {
 	})
 }
 
-// testMoved begins transactions on one coordinator, and ends them on the one that
-// move puts in its place.
+// testMoved begins transactions on one coordinator, and ends them on the replacement that move returns.
 func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
 	e := newEnv(t, tc, client.Config{Addresses: []string{tc.address}, TMTimeout: brief, RMTimeout: brief})
 	action := e.action(hooks{})
@@ -93,18 +92,18 @@ func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
 	e.mu.Lock()
 	require.ElementsMatch(t, []string{"try x", "try y", "confirm y", "cancel x"}, e.calls)
 	e.mu.Unlock()
-	// On a slow machine its time is up before the move, and it is forgotten after it.
+	// On a slow machine, tooLate times out before the move, and is then unknown after the move.
 	e.await(tooLate.XID(), protocol.StatusTimeoutRollbacked, protocol.StatusFinished)
 	e.await(toRollBack.XID(), protocol.StatusRollbacked, protocol.StatusFinished)
 	require.NoError(t, e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
 }
 
-// rewriteStore has a file store in storage/javafile/testdata made anew.
+// rewriteStore regenerates a file store in storage/javafile/testdata.
 var rewriteStore = flag.String("rewrite-java-store", "", "write the store of this version in storage/javafile/testdata anew from the Java coordinator")
 
-// testJavaFileStore brings a Java coordinator with a file store into as many states as
-// there are, kills it, and imports what it leaves. With -long -rewrite-java-store the files
-// become the golden ones of storage/javafile, with which the import is tested without Java.
+// testJavaFileStore creates transactions in as many states as possible on a Java coordinator with a file store. It then
+// kills the coordinator, and imports the files. With -long -rewrite-java-store, the files become the golden files of
+// storage/javafile, which tests the import without Java.
 func testJavaFileStore(t *testing.T) {
 	java := testenv.JavaTC(t, testenv.JavaTCOptions{})
 	c := dialPuppet(t, java.Address())
@@ -150,7 +149,7 @@ func testJavaFileStore(t *testing.T) {
 		"transactions  11", "locked rows   4010", "Begin                  7", "Committing             1", "CommitFailed           1",
 		"Rollbacking            1", "RollbackFailed         1", "5 open transactions with AT branches may have been committed",
 	}
-	if os.Getenv(testenv.JavaTCVariable) != "" { // Seata 2.x writes every decision down
+	if os.Getenv(testenv.JavaTCVariable) != "" { // Seata 2.x persists every decision
 		wanted = []string{
 			"transactions  11", "locked rows   4009", "Begin                  5", "AsyncCommitting        1", "CommitRetrying         1",
 			"CommitFailed           1", "RollbackRetrying       1", "RollbackFailed         1", "TimeoutRollbacking     1",
@@ -165,7 +164,7 @@ func copyStore(t *testing.T, from, to string) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(from, "root.data*"))
 	require.NoError(t, err)
-	if len(files) == 0 { // Seata 2.x makes a folder for its port
+	if len(files) == 0 { // Seata 2.x uses a subdirectory for its port
 		files, err = filepath.Glob(filepath.Join(from, "*", "root.data*"))
 		require.NoError(t, err)
 	}
@@ -178,16 +177,16 @@ func copyStore(t *testing.T, from, to string) {
 	}
 }
 
-// puppet is a transaction and resource manager that answers as it is told.
+// puppet is a transaction manager and resource manager whose replies are scripted by the test.
 type puppet struct {
 	t       *testing.T
 	conn    *rpc.Conn
 	mu      sync.Mutex
-	answers map[int64]protocol.BranchStatus // by branch; 0 and silent give none
+	answers map[int64]protocol.BranchStatus // by branch id; for 0 and silent, no reply is sent
 }
 
-// puppetBranch is a branch, with the answer to its order and what is reported of
-// its first phase.
+// puppetBranch describes a branch, with its reply to the phase-two request and the status that it reports for phase
+// one.
 type puppetBranch struct {
 	kind     protocol.BranchType
 	lockKey  string
@@ -245,7 +244,7 @@ func (c *puppet) answer(r rpc.Request) {
 	}
 }
 
-// play brings a new transaction to the status.
+// play creates a transaction, and brings it to the status want.
 func (c *puppet) play(name string, branches []puppetBranch, decide protocol.Message, want protocol.GlobalStatus) {
 	c.t.Helper()
 	timeout := int32(3_600_000)

@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// fleetTables are what Seata's store in a database needs.
+// fleetTables creates the tables of Seata's database store.
 const fleetTables = `
 CREATE TABLE global_table (
   xid VARCHAR(128) PRIMARY KEY, transaction_id BIGINT, status TINYINT NOT NULL, application_id VARCHAR(32),
@@ -44,11 +44,11 @@ CREATE TABLE distributed_lock (
 INSERT INTO distributed_lock VALUES
   ('AsyncCommitting', ' ', 0), ('RetryCommitting', ' ', 0), ('RetryRollbacking', ' ', 0), ('TxTimeoutCheck', ' ', 0)`
 
-// fleet is Java coordinators that share a database and are listed in etcd.
+// fleet is a group of Java coordinators that share a database and register in etcd.
 type fleet struct {
 	t    *testing.T
 	etcd *testenv.EtcdServer
-	// dsn is that of their database.
+	// dsn identifies the shared database.
 	dsn string
 }
 
@@ -71,7 +71,7 @@ func (f *fleet) start(host string) *testenv.JavaCoordinator {
 	}})
 }
 
-// calls notes what an action is asked, as "confirm NAME" and "cancel NAME".
+// calls counts the calls of an action, under the keys "confirm NAME" and "cancel NAME".
 type calls struct {
 	mu  sync.Mutex
 	all map[string]int
@@ -102,9 +102,8 @@ func (c *calls) action() tcc.Action[named] {
 	return tcc.Action[named]{Name: "hold", Try: note("try"), Confirm: note("confirm"), Cancel: note("cancel")}
 }
 
-// testFleet: two Java coordinators list themselves in etcd and share a database. Our
-// client uses both, and when one is killed in the middle of transactions the other
-// finishes them.
+// testFleet runs two Java coordinators that register in etcd and share a database. Our client uses both. When one is
+// killed with open transactions, the other must finish them.
 func testFleet(t *testing.T) {
 	f := newFleet(t)
 	one := f.start("127.0.0.2")
@@ -133,7 +132,7 @@ func testFleet(t *testing.T) {
 	asked := &calls{all: make(map[string]int)}
 	action, err := tcc.Register(t.Context(), c.RM(), asked.action())
 	require.NoError(t, err)
-	// begin begins at a node and tries the action there.
+	// begin begins a transaction at the node home, and calls the action's try in it.
 	begin := func(home *testenv.JavaCoordinator, name string) *tm.Tx {
 		for started := time.Now(); time.Since(started) < patience; {
 			tx, err := c.TM().Begin(t.Context(), tm.Options{Timeout: 5 * time.Minute})
@@ -164,7 +163,7 @@ func testFleet(t *testing.T) {
 	assert.GreaterOrEqual(t, asked.count("confirm orphan 1"), 1)
 	require.NoError(t, rolledBack.Rollback(t.Context()))
 	assert.GreaterOrEqual(t, asked.count("cancel orphan 2"), 1)
-	awaitListed(two) // the lease of the other has ended
+	awaitListed(two) // the killed node's lease has expired
 	one.Restart()
 	require.NoError(t, begin(one, "again").Commit(t.Context()))
 	assert.Equal(t, 1, asked.count("confirm again"))

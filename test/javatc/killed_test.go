@@ -19,17 +19,16 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// brief is how long requests wait in the tests that kill the coordinator.
+// briefTimeout is the request timeout in the tests that kill the coordinator.
 const brief = 10 * time.Second
 
-// connectDirectly is the configuration of an application without the relay.
+// connectDirectly returns the configuration of an application that bypasses the relay.
 func (c *coordinator) connectDirectly() client.Config {
 	return client.Config{Addresses: []string{c.address}, TMTimeout: brief, RMTimeout: brief}
 }
 
-// testKilled: a coordinator that is killed leaves applications with typed errors
-// that come in time, whatever they are doing; when it is back, they are connected
-// and their resources registered again.
+// testKilled kills the coordinator. Whatever the applications are doing, they must get typed errors in time. After the
+// restart, they must reconnect and register their resources again.
 func testKilled(t *testing.T, tc *coordinator) {
 	busy := startLoad(newEnv(t, tc, tc.connectDirectly()))
 	e := newEnv(t, tc, tc.connectDirectly())
@@ -63,8 +62,8 @@ func testKilled(t *testing.T, tc *coordinator) {
 	busy.end()
 }
 
-// decide asks again while there is no answer. What a Java coordinator has
-// forgotten by then, the rows must tell.
+// decide repeats a commit or rollback while the coordinator is unavailable. A Java coordinator may have forgotten the
+// transaction by then, so the caller must check the outcome in the rows.
 func (e *env) decide(decision func(context.Context) error) {
 	e.t.Helper()
 	err := decision(e.t.Context())
@@ -76,11 +75,11 @@ func (e *env) decide(decision func(context.Context) error) {
 	}
 }
 
-// whileAway makes every kind of request of a coordinator that is not there.
+// whileAway sends every kind of request to a coordinator that is down.
 func (e *env) whileAway(try func(context.Context, hold) error, bound context.Context, open *tm.Tx) {
 	e.t.Helper()
 	ctx := e.t.Context()
-	_, _ = e.app.TM().Status(ctx, open.XID()) // notices it, if nothing has
+	_, _ = e.app.TM().Status(ctx, open.XID()) // makes sure that the client has noticed the lost connection
 	var requests sync.WaitGroup
 	for name, request := range map[string]func() error{
 		"begin":  func() error { return e.global(ample, func(context.Context) error { return nil }) },
@@ -112,7 +111,7 @@ func (e *env) undoRows() (n int) {
 	return n
 }
 
-// load is an application that makes one transaction after the other, eight at a time.
+// load is an application that runs transactions continuously, eight at a time.
 type load struct {
 	e       *env
 	stop    chan struct{}
@@ -137,7 +136,8 @@ func startLoad(e *env) *load {
 		id := 10 + i
 		e.must(e.plain, "INSERT INTO account (id, n, held) VALUES (?, 0, 0)", id)
 		l.workers.Go(func() {
-			// The time-out frees the row after the kill, so it is short, unless the machine needs more.
+			// After the kill, only the timeout releases the row. So the timeout is short, unless the machine needs more
+			// time.
 			for timeout := short; !l.stopped(); {
 				err := l.transaction(timeout, func(ctx context.Context) error {
 					if err := e.add(ctx, id, 1); err != nil {
@@ -173,7 +173,7 @@ func (l *load) transaction(timeout time.Duration, work func(context.Context) err
 	return err
 }
 
-// goesOn waits for some more transactions that are committed.
+// awaitProgress waits until 20 more transactions have committed.
 func (l *load) goesOn() {
 	l.e.t.Helper()
 	before := l.committed()
@@ -186,9 +186,9 @@ func (l *load) committed() int {
 	return l.outcomes[""]
 }
 
-// end stops the load, and wants every error to be one that an application can
-// tell apart. (What Seata's coordinator makes of transactions that it was killed
-// in is not the SDK's to mend.)
+// end stops the load, and checks that every error matches a sentinel that an application can test for. It does not
+// check how Seata's coordinator ends the transactions that the kill interrupted, because the SDK has no control over
+// that.
 func (l *load) end() {
 	close(l.stop)
 	l.workers.Wait()

@@ -85,7 +85,7 @@ var storiesOfLostMessages = []story{
 			return tx.Commit(e.t.Context())
 		},
 		want: outcome{rows: "1=15 2=20 3=30 / 1=10 2=20 3=30", calls: "try a, confirm a", status: protocol.StatusCommitted},
-		// That process has rolled it back at once, and the coordinator forgotten it.
+		// The participant's process has rolled the transaction back immediately, and the coordinator has forgotten it.
 		onJava: func(want *outcome) {
 			want.errors = "tm.ErrNotFound tm.ErrOutcomeUnknown"
 			want.rows = untouched
@@ -105,11 +105,11 @@ var storiesOfLostMessages = []story{
 			return tx.Commit(e.t.Context())
 		},
 		want:   outcome{rows: untouched, calls: "commit", status: protocol.StatusCommitted},
-		onJava: func(want *outcome) { want.errors = "tm.ErrNotFound tm.ErrOutcomeUnknown" }, // it has forgotten
+		onJava: func(want *outcome) { want.errors = "tm.ErrNotFound tm.ErrOutcomeUnknown" }, // Java has forgotten the transaction
 	},
 	{
-		// Seata's coordinator answers any commit after the time-out with
-		// TimeoutRollbacking, that of a committed transaction too.
+		// After the timeout, Seata's coordinator replies TimeoutRollbacking to any commit request, even if the
+		// transaction has committed.
 		name: "commit that goes on, asked for again after the time-out", tell: func(e *env) error {
 			return e.loseCommit(short, time.Sleep)
 		},
@@ -117,23 +117,22 @@ var storiesOfLostMessages = []story{
 	},
 }
 
-// lostForGood: without request keys, a branch that may be registered twice
-// rules commit out. Its cancel finds that nothing was tried.
+// lostForGood adjusts the outcome for Java, which has no request keys. A branch that may have been registered twice
+// then prevents the commit. Its cancel finds that no try has run.
 func lostForGood(want *outcome) {
 	want.errors = "tm.ErrRollbackOnly tm.ErrUnavailable"
 	want.rows = untouched
 	want.calls = ""
 }
 
-// loseRegistration loses the answer to the registration of an AT branch, which
-// is then registered again.
+// loseRegistration drops the reply to the registration of an AT branch, which is then registered again.
 func (e *env) loseRegistration(end error) error {
 	e.lose(protocol.TypeBranchRegisterResult, nil)
 	return e.global(ample, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), end) })
 }
 
-// loseCommit loses the answer to a commit, after act has had the time-out; the
-// branch takes part in it until the application has been answered.
+// loseCommit drops the reply to a commit, after calling act with the transaction's timeout. The branch's phase two
+// keeps failing until the application has its result.
 func (e *env) loseCommit(timeout time.Duration, act func(timeout time.Duration)) error {
 	s, _, err := e.commitInTime(e.t.Context(), timeout, errStop, func(_ string, timeout time.Duration) {
 		e.lose(protocol.TypeGlobalCommitResult, func() { act(timeout) })
@@ -142,19 +141,17 @@ func (e *env) loseCommit(timeout time.Duration, act func(timeout time.Duration))
 	return err
 }
 
-// hold keeps the next message of a type back until act returns.
+// hold delays the next message of the given type until act returns.
 func (e *env) hold(message protocol.TypeCode, act func()) {
 	e.relay.Set(relay.Trap{Message: message, Nth: 1, Fate: relay.Held, Act: act})
 }
 
-// lose loses the next message of a type and its connection, after act if that
-// is not nil.
+// lose drops the next message of the given type, and closes its connection. It first calls act, unless act is nil.
 func (e *env) lose(message protocol.TypeCode, act func()) {
 	e.relay.Set(relay.Trap{Message: message, Nth: 1, Fate: relay.Lost, Act: act})
 }
 
-// storiesOfPatience are those of an application that stops waiting for the
-// answer to its commit.
+// abandonedCommitScenarios are about an application that stops waiting for the reply to its commit.
 var storiesOfPatience = []story{
 	{
 		name: "commit again after the time-out", tell: func(e *env) error {
@@ -189,8 +186,8 @@ var storiesOfPatience = []story{
 	},
 }
 
-// unknownCommit has an application stop waiting before the answer to its commit
-// arrives, and calls next when the transaction's time-out has passed as well.
+// unknownCommit makes an application stop waiting before the reply to its commit arrives. It calls next once the
+// transaction's timeout has expired as well.
 func (e *env) unknownCommit(next func(s *stub, tx *tm.Tx) error) error {
 	answered := make(chan struct{})
 	ctx, cancel := context.WithCancel(e.t.Context())
@@ -202,7 +199,7 @@ func (e *env) unknownCommit(next func(s *stub, tx *tm.Tx) error) error {
 	})
 	assert.ErrorIs(e.t, err, tm.ErrUnavailable)
 	assert.ErrorIs(e.t, err, tm.ErrOutcomeUnknown)
-	time.Sleep(lasts) // the time-out passes
+	time.Sleep(lasts) // lets the timeout expire
 	close(answered)
 	return next(s, tx)
 }

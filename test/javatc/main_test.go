@@ -13,17 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// long asks for what takes a Java coordinator minutes.
+// long enables the tests that take minutes with a Java coordinator.
 var long = flag.Bool("long", false, "also start further Java coordinators, and wait for the deletion of undo logs, which starts after three minutes")
 
 // patience bounds every wait for something that must happen.
 const patience = 3 * time.Minute
 
-// pause is between two looks at what many stories wait for at once.
+// pollInterval is the time between two checks of a condition. Many scenarios poll at the same time.
 const pause = 100 * time.Millisecond
 
 func TestMain(m *testing.M) {
-	// The stories wait most of the time, for time-outs above all.
+	// The scenarios spend most of their time waiting, mainly for timeouts, so many can run in parallel.
 	if err := flag.Set("test.parallel", "16"); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -41,15 +41,14 @@ func TestTheSDKOnOurCoordinator(t *testing.T) {
 	t.Run("killed", func(t *testing.T) { testKilled(t, tc) })
 }
 
-// TestTheSDKOnAJavaCoordinator is one test, because a Java coordinator takes its time to
-// start.
+// TestTheSDKOnAJavaCoordinator is a single test with subtests, because a Java coordinator is slow to start.
 func TestTheSDKOnAJavaCoordinator(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	java, tc := startJava(t)
 	t.Run("registration", func(t *testing.T) { testRegistration(t, tc) })
 	t.Run("stories", func(t *testing.T) {
-		if *long { // ours starts it after a day
+		if *long { // Java only: our coordinator starts the deletion after a day
 			t.Run("undo logs are deleted", func(t *testing.T) {
 				t.Parallel()
 				testUndoDeletion(t, tc)
@@ -58,24 +57,24 @@ func TestTheSDKOnAJavaCoordinator(t *testing.T) {
 		tellAll(t, tc)
 	})
 	if java == nil {
-		return // it must be left alone
+		return // an external coordinator must not be killed
 	}
-	// What an application sees while its coordinator is away does not depend on that; and it
-	// registers again as after any lost connection, of which a story tells.
+	// This runs only with -long, because it adds little. The errors during an outage do not depend on the kind of
+	// coordinator. And the client registers again as after any lost connection, which a scenario covers.
 	if *long {
 		t.Run("killed", func(t *testing.T) { testKilled(t, tc) })
 	}
-	t.Run("ours finishes what its file store holds", func(t *testing.T) { // the last: it ends the Java coordinator
+	t.Run("ours finishes what its file store holds", func(t *testing.T) { // must be the last user of the Java coordinator, which it stops
 		s := prepareOurs(t)
 		testMoved(t, tc, func() *coordinator { return importJava(t, java, s) })
 	})
 	if *long {
 		t.Run("a file store has all states", testJavaFileStore)
-		t.Run("a fleet", testFleet) // test/sidebyside has a Java coordinator in a registry, with ours beside it
+		t.Run("a fleet", testFleet) // test/sidebyside tests a Java coordinator and ours in one registry
 	}
 }
 
-// tellAll tells all stories to a coordinator at once.
+// runAllScenarios runs all scenarios against a coordinator in parallel.
 func tellAll(t *testing.T, tc *coordinator) {
 	for group, stories := range map[string][]story{
 		"AT": storiesOfAT, "locks": storiesOfLocks, "time-outs": storiesOfTimeouts, "TCC": storiesOfTCC, "remote participants": storiesOfRemote,

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// testPreset2 runs three callers that each load and save one row four times, and roll the first of these back. Seata's
-// coordinator cannot remember reads, so there the queries must lock the row, with one warning.
+// testPreset2 runs three callers that each load and save one row four times, and roll back their first attempt. Seata's
+// coordinator cannot track reads, so with it the queries must lock the row, and log one warning.
 func testPreset2(e *env) error {
 	log := new(syncbuf.Buffer)
 	app := e.open(client.Config{Preset: 2, Without: client.CheckedCommits})
@@ -48,5 +48,5 @@ func testPreset2(e *env) error {
 		warnings = 1
 	}
 	assert.Equal(e.t, warnings, strings.Count(log.String(), "falls back to the locks of preset 1"), log.String())
-	return e.global(ample, func(context.Context) error { return nil }) // a story needs a last transaction
+	return e.global(ample, func(context.Context) error { return nil }) // a scenario's outcome includes the status of its last transaction
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/remote"
 )
 
-// serveHold is the action of the other stories as a service that is only HTTP.
+// serveHold serves the TCC action of the other scenarios as a plain HTTP service.
 func (e *env) serveHold() *httptest.Server {
 	e.t.Helper()
 	records, err := fence.New(e.plain, "")
@@ -42,7 +42,8 @@ func (e *env) serveHold() *httptest.Server {
 	return server
 }
 
-// remoteTries makes tries at the service, in a transaction that ends with inside.
+// remoteTries calls the HTTP service's try for each argument in one transaction, and then calls inside, whose result
+// ends the transaction.
 func (e *env) remoteTries(tries []hold, inside func(ctx context.Context) error) error {
 	server := e.serveHold()
 	p, err := remote.Register(e.t.Context(), e.app.RM(), remote.Config{Name: "remote-" + rand.Text()})
@@ -60,7 +61,7 @@ func (e *env) remoteTries(tries []hold, inside func(ctx context.Context) error) 
 	})
 }
 
-// ends is what a transaction ends with.
+// ends returns a function that ends a transaction with err.
 func ends(err error) func(context.Context) error {
 	return func(context.Context) error { return err }
 }

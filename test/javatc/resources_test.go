@@ -17,18 +17,18 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// stub is a resource whose phase two waits for the story.
+// stub is a resource whose phase two is controlled by the scenario.
 type stub struct {
 	id   string
 	kind protocol.BranchType
 	e    *env
 
 	mu     sync.Mutex
-	failed error // what its orders fail with
+	failed error // the error that its phase-two requests return, or nil
 }
 
-// newStub registers a stub, which the participant serves. While err is not nil its orders fail with it, and
-// are repeated; only those that succeed are calls.
+// newStub registers a stub with the participant. While err is not nil, the stub's phase-two requests fail with it, and
+// are repeated. Only successful requests are recorded as calls.
 func (e *env) newStub(kind protocol.BranchType, err error) *stub {
 	e.t.Helper()
 	s := &stub{id: "stub-" + rand.Text(), kind: kind, e: e, failed: err}
@@ -36,7 +36,7 @@ func (e *env) newStub(kind protocol.BranchType, err error) *stub {
 	return s
 }
 
-// fail changes what orders fail with; nil lets them succeed.
+// fail sets the error of later phase-two requests. nil lets them succeed.
 func (s *stub) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,7 +49,7 @@ func (s *stub) branch(x, lockKey string) error {
 	return err
 }
 
-// register does so through another client.
+// register registers a branch of the stub through the client c.
 func (s *stub) register(ctx context.Context, c *client.Client, x, lockKey string) (int64, error) {
 	return c.RM().RegisterBranch(ctx, rm.Registration{
 		XID: x, Type: s.kind, ResourceID: s.id, LockKey: lockKey, RequestKey: rand.Text(),
@@ -77,14 +77,14 @@ func (s *stub) order(name string, done, failed protocol.BranchStatus) (protocol.
 	return done, nil
 }
 
-// hold is the argument of the action: n is added to the row id.
+// hold is the argument of the TCC action, which adds N to the row ID.
 type hold struct {
 	Name string `json:"name"`
 	ID   int    `json:"id"`
 	N    int    `json:"n"`
 }
 
-// hooks let a story act before a phase of the action; an error ends the phase.
+// hooks let a scenario run code before each phase of the action. An error from a hook fails the phase.
 type hooks struct {
 	// beforeTry runs outside of the fence.
 	beforeTry                  func(ctx context.Context) error

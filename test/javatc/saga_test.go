@@ -36,18 +36,18 @@ const booking = `{"Name": "booking", "StartState": "Hotel", "Version": "1", %s "
   "Failed": {"Type": "Fail", "ErrorCode": "SOLD_OUT"},
   "Done": {"Type": "Succeed"}}}`
 
-// travel is the world of a saga's story: services that do as told, and their calls.
+// travel is the fixture of a saga scenario: services with scripted results, and a record of their calls.
 type travel struct {
 	t      *testing.T
 	app    *client.Client
 	db     *sql.DB
 	mu     sync.Mutex
 	calls  []string
-	answer map[string][]error // what the next calls of a method answer
+	answer map[string][]error // the results of the next calls, by method
 	flow   *saga.Flow[string, string]
 }
 
-// book is booking as code.
+// book is the saga booking, written as Go code.
 func (w *travel) book(c *saga.Context, _ string) (string, error) {
 	room, err := saga.Step(c, "hotel", func(ctx context.Context) (string, error) { return "12b", w.call(ctx, "hotel") },
 		func(ctx context.Context, room string) error { return w.call(ctx, "cancel hotel "+room) })
@@ -97,8 +97,8 @@ func newTravel(t *testing.T, tc *coordinator, answer map[string][]error) *travel
 	return w
 }
 
-// engine opens an engine of the application; stop ends it as a crash would, except
-// that the services hear of it.
+// engine opens a saga engine for the application. stop ends it like a crash, except that the running services are
+// notified.
 func (w *travel) engine(timeout time.Duration, strategy string) (e *saga.Engine, stop func()) {
 	w.t.Helper()
 	store, err := sagalog.OpenSQL(w.t.Context(), sagalog.Config{DB: w.db})
@@ -135,19 +135,20 @@ func withStrategy(strategy string) string {
 	return fmt.Sprintf(booking, strategy)
 }
 
-// sagaStory is told to each coordinator.
+// sagaScenario is a saga test case that runs against each coordinator.
 type sagaStory struct {
 	name   string
 	answer map[string][]error
-	// first is how Start ends, last what the coordinator brings about.
+	// first is the saga's status when Start ends, and last is its status after the coordinator has driven it to its
+	// end.
 	first, last string
 	calls       []string
 	status      protocol.GlobalStatus
-	// crash: the engine is stopped while the flight is booked, and the coordinator's
-	// time-out decides what its successor does.
+	// crash stops the engine while the flight is being booked. The coordinator's timeout then decides how the next
+	// engine continues.
 	crash    bool
 	strategy string
-	// code: the saga is the one in Go.
+	// code selects the saga that is written in Go, instead of the state machine.
 	code bool
 }
 
@@ -161,7 +162,7 @@ var storiesOfSagas = []sagaStory{
 		first: "UN/UN", last: "UN/SU", calls: []string{"hotel", "flight", "cancel flight", "cancel hotel 12b", "cancel hotel 12b"},
 		status: protocol.StatusRollbacked},
 	{name: "the time-out of a saga that is left alone compensates", crash: true, answer: map[string][]error{"flight": {errHang}},
-		last: "UN/SU", calls: []string{"hotel", "flight", "cancel flight", "cancel hotel 12b"}, status: protocol.StatusRollbacked}, // as the engine reports
+		last: "UN/SU", calls: []string{"hotel", "flight", "cancel flight", "cancel hotel 12b"}, status: protocol.StatusRollbacked}, // the status that the engine reports
 	{name: "or goes forward, if the machine wants that", crash: true, strategy: "Forward", answer: map[string][]error{"flight": {errHang}},
 		last: "SU/", calls: []string{"hotel", "flight", "flight"}, status: protocol.StatusCommitted},
 	{name: "code that succeeds", code: true, first: "SU/", last: "SU/", calls: []string{"hotel", "flight"}, status: protocol.StatusCommitted},
@@ -187,7 +188,8 @@ func (s sagaStory) begin(t *testing.T, w *travel, e *saga.Engine) (id string) {
 	return run.ID
 }
 
-// sagaEnd is how a story has ended: in the saga's log, at the coordinator, and for the services.
+// sagaEnd is the result of a scenario: the status in the saga log, the status at the coordinator, and the calls of the
+// services.
 type sagaEnd struct {
 	logged string
 	status protocol.GlobalStatus
@@ -215,8 +217,8 @@ func (w *travel) end(tc *coordinator, e *saga.Engine, id string) (end sagaEnd) {
 	return end
 }
 
-// crashed stops an engine in the second call of a saga, and lets a successor end the saga. If either of them may have run out of time,
-// and the end is not the wanted one, it begins again with twice the time.
+// crashed stops an engine during the second call of a saga, and lets a successor finish the saga. If the result differs
+// from want, and either engine may have run out of time, it starts again with twice the timeout.
 func (s sagaStory) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaEnd {
 	for timeout := 10 * time.Second; ; timeout *= 2 {
 		w := newTravel(t, tc, s.answer)
@@ -230,8 +232,9 @@ func (s sagaStory) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaEnd 
 		}, 2*patience, time.Millisecond)
 		stop()
 		if time.Since(began) < timeout {
-			// The successor takes the saga over when it is as old as the successor's time-out, and then has that long again. After
-			// that it reports no end: the coordinator asks for it, and calls the transaction TimeoutRollbacked.
+			// The successor takes over when the saga is as old as the successor's timeout, and then has the same time
+			// again to finish. After that, it no longer reports the end. The coordinator asks for it instead, and sets
+			// the status TimeoutRollbacked.
 			successor, _ := w.engine(2*timeout, s.strategy)
 			end := w.end(tc, successor, id)
 			if time.Since(began) < 4*timeout || assert.ObjectsAreEqual(want, end) {
@@ -249,7 +252,7 @@ func (s sagaStory) undisturbed(t *testing.T, tc *coordinator) sagaEnd {
 	e, _ := w.engine(ample, s.strategy)
 	id := s.begin(t, w, e)
 	got, err := e.Wait(t.Context(), id)
-	if !errors.Is(err, saga.ErrRunning) { // again: the coordinator may have had it go on
+	if !errors.Is(err, saga.ErrRunning) { // the saga runs again if the coordinator has already resumed it
 		require.NoError(t, err)
 		assert.Contains(t, []string{s.first, s.last}, string(got.Status)+"/"+string(got.Compensation), "%v", got.Failure)
 	}

@@ -32,38 +32,38 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// story is told to each coordinator, in databases of its own.
+// scenario is a test case that runs against each coordinator, in databases of its own.
 type story struct {
 	name string
-	// tell returns the error that the application gets.
+	// play runs the scenario, and returns the error that the application gets.
 	tell func(e *env) error
 	want outcome
-	// onJava changes what is different on Seata's coordinator.
+	// onJava adjusts the expected outcome where Seata's coordinator differs from ours.
 	onJava func(want *outcome)
 }
 
-// outcome is what a story leaves when everything has settled.
+// outcome is the state after a scenario, once phase two has settled.
 type outcome struct {
 	// errors are the names of all sentinels that the application's error
 	// matches, in alphabetical order.
 	errors string
-	// rows are those of both databases: "1=10 2=20 3=30 / 1=10 2=20 3=30";
-	// an amount that a TCC action holds follows as 1=10+5.
+	// rows shows both databases, as in "1=10 2=20 3=30 / 1=10 2=20 3=30". An amount that a TCC action holds is appended
+	// to its row, as in 1=10+5.
 	rows string
-	// calls are those of resources and actions, in order.
+	// calls lists the calls of resources and actions, in order.
 	calls string
 	// undo counts the undo records of branches that still have something to undo.
 	undo int
-	// locked: the rows 1 to 3 of the first database are still locked.
+	// locked means that rows 1 to 3 of the first database are still locked.
 	locked bool
-	// status of the last transaction. Seata's coordinator forgets what has ended.
+	// status is the status of the last transaction. Seata's coordinator forgets finished transactions.
 	status protocol.GlobalStatus
 }
 
-// untouched are the rows as a story finds them.
+// untouched are the rows at the start of every scenario.
 const untouched = "1=10 2=20 3=30 / 1=10 2=20 3=30"
 
-// sentinels are all errors that an application can tell apart.
+// sentinels are all the errors that an application can distinguish with errors.Is.
 var sentinels = map[string]error{
 	"errStop": errStop, "errHolder": errHolder, "errFailFast": errFailFast,
 	"fence.ErrSuspended": fence.ErrSuspended,
@@ -76,16 +76,15 @@ var sentinels = map[string]error{
 }
 
 var (
-	// errStop is an application's own.
+	// errStop is an error of the application itself.
 	errStop = errors.New("the application wants to stop")
-	// errHolder: a lock conflict told who holds the lock.
+	// errHolder marks a lock conflict that named the lock's holder.
 	errHolder = errors.New("the holder is known")
-	// errFailFast: a lock conflict told that waiting is of no use.
+	// errFailFast marks a lock conflict that said that waiting is useless.
 	errFailFast = errors.New("waiting is of no use")
 )
 
-// namesOf returns the names of the sentinels that err matches; an error that
-// matches none has its text as name.
+// namesOf returns the names of the sentinels that err matches, or the text of err if it matches none.
 func namesOf(err error) string {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(sentinels)) {
@@ -99,21 +98,20 @@ func namesOf(err error) string {
 	return strings.Join(names, " ")
 }
 
-// env is what a story happens in: an application on a coordinator, behind a
-// relay, with two databases.
+// env is the environment of a scenario: an application with two databases, which reaches a coordinator through a relay.
 type env struct {
 	t     *testing.T
 	tc    *coordinator
 	relay *relay.Relay
 	app   *client.Client
-	// participant is another application, not behind the relay; it serves stubs.
+	// participant is another application, which bypasses the relay and serves the stubs.
 	participant   *client.Client
 	participantID string
 	// db and other take part in global transactions; db is MariaDB, other SQLite.
 	db, other *sql.DB
-	// plain reaches the database of db, plainOther that of other, without.
+	// plain and plainOther access the databases of db and other outside of global transactions.
 	plain, plainOther *sql.DB
-	// resource is the id of db.
+	// resource is the resource id of db.
 	resource, dsn string
 
 	mu    sync.Mutex
@@ -121,7 +119,7 @@ type env struct {
 	x     string
 }
 
-// run tells the story to one coordinator.
+// run runs the scenario against one coordinator, and waits for the expected outcome.
 func (s story) run(t *testing.T, tc *coordinator) {
 	e := newEnv(t, tc, client.Config{})
 	err := s.tell(e)
@@ -136,7 +134,7 @@ func (s story) run(t *testing.T, tc *coordinator) {
 	for end := time.Now().Add(patience); got != want && time.Now().Before(end); got = e.outcome() {
 		got.errors = namesOf(err)
 		if got.errors != want.errors || got == want {
-			break // errors do not mend
+			break // waiting cannot correct a wrong error
 		}
 		time.Sleep(pause)
 	}
@@ -177,11 +175,11 @@ func (e *env) openOther() *client.Client {
 	return openClient(e.t, client.Config{Addresses: []string{e.tc.address}, ApplicationID: application()})
 }
 
-// application names one. A Java coordinator takes all processes of an
-// application on a host for equal, so each story has its own.
+// newApplicationID returns a unique application id. A Java coordinator treats all processes of an application on one
+// host as interchangeable, so each scenario needs its own id.
 func application() string { return "go-service-" + rand.Text() }
 
-// openClient opens a client that waits long for its answers, until the test ends.
+// openClient opens a client with long request timeouts, and closes it when the test ends.
 func openClient(t *testing.T, cfg client.Config) *client.Client {
 	t.Helper()
 	if cfg.Logger == nil {
@@ -213,7 +211,7 @@ func (e *env) joinWith(c *client.Client, cfg datasource.Config) *sql.DB {
 	return db
 }
 
-// books makes the tables of a database and returns it, without any transaction.
+// createTables creates the tables of a database, and returns a handle that takes no part in global transactions.
 func (e *env) books(driver, dsn string) *sql.DB {
 	e.t.Helper()
 	db, err := sql.Open(driver, dsn)
@@ -234,7 +232,7 @@ func (e *env) must(db *sql.DB, statement string, args ...any) {
 	require.NoError(e.t, err, statement)
 }
 
-// begin begins a transaction that Run cannot express.
+// begin begins a transaction explicitly, for scenarios that Run cannot express.
 func (e *env) begin(timeout time.Duration) *tm.Tx {
 	e.t.Helper()
 	tx, err := e.app.TM().Begin(e.t.Context(), tm.Options{Name: e.t.Name(), Timeout: timeout})
@@ -243,8 +241,8 @@ func (e *env) begin(timeout time.Duration) *tm.Tx {
 	return tx
 }
 
-// undecided begins a transaction that soon times out, in which change is done. On a busy machine
-// the change may come too late: another transaction then has twice the time.
+// undecided begins a transaction with a short timeout, and calls change in it. On a busy machine, the timeout may
+// expire first. undecided then starts again with twice the timeout.
 func (e *env) undecided(change func(ctx context.Context) error) *tm.Tx {
 	e.t.Helper()
 	for timeout := short; ; timeout *= 2 {
@@ -257,7 +255,7 @@ func (e *env) undecided(change func(ctx context.Context) error) *tm.Tx {
 	}
 }
 
-// global runs fn as a global transaction.
+// runGlobal runs fn as a global transaction.
 func (e *env) global(timeout time.Duration, fn func(ctx context.Context) error) error {
 	err := e.app.TM().Run(e.t.Context(), tm.Options{Name: e.t.Name(), Timeout: timeout}, fn)
 	e.note(e.relay.LastBegun())
@@ -276,19 +274,19 @@ func (e *env) called(format string, args ...any) {
 	e.calls = append(e.calls, fmt.Sprintf(format, args...))
 }
 
-// add changes a row of db by one statement.
+// add adds n to a row of db with a single statement.
 func (e *env) add(ctx context.Context, id, n int) error {
 	_, err := e.db.ExecContext(ctx, "UPDATE account SET n = n + ? WHERE id = ?", n, id)
 	return err
 }
 
-// addOther does so in the other database.
+// addOther is like add, for the other database.
 func (e *env) addOther(ctx context.Context, id, n int) error {
 	_, err := e.other.ExecContext(ctx, "UPDATE account SET n = n + ? WHERE id = ?", n, id)
 	return err
 }
 
-// status asks the coordinator.
+// status asks the coordinator for the status of x.
 func (e *env) status(x string) protocol.GlobalStatus {
 	e.t.Helper()
 	status, err := e.app.TM().Status(e.t.Context(), x)
@@ -302,7 +300,7 @@ func (e *env) await(x string, among ...protocol.GlobalStatus) {
 	awaitStatus(e.t, e.app, x, among...)
 }
 
-// awaitStatus may be called by any goroutine.
+// awaitStatus waits until x has one of the statuses. It may be called from any goroutine.
 func awaitStatus(t *testing.T, c *client.Client, x string, among ...protocol.GlobalStatus) {
 	t.Helper()
 	assert.Eventually(t, func() bool {
@@ -311,7 +309,7 @@ func awaitStatus(t *testing.T, c *client.Client, x string, among ...protocol.Glo
 	}, patience, pause, "%s does not get to %v", x, among)
 }
 
-// outcome is how things stand now, without the error.
+// outcome returns the current state, without the field errors.
 func (e *env) outcome() outcome {
 	e.t.Helper()
 	e.mu.Lock()

@@ -16,10 +16,10 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// heldAmounts are those of the two tries that most stories make.
+// heldAmounts are the arguments of the two tries that most scenarios make.
 var heldAmounts = []hold{{"a", 1, 5}, {"b", 2, 7}}
 
-// tries makes the tries in a transaction that ends with end.
+// tries calls the try for each of heldAmounts, in a transaction whose function then returns end.
 func (e *env) tries(h hooks, end error) error {
 	action := e.action(h)
 	return e.global(ample, func(ctx context.Context) error {
@@ -32,7 +32,7 @@ func (e *env) tries(h hooks, end error) error {
 	})
 }
 
-// failFirst is a hook that fails n times.
+// failFirst returns a hook whose first n calls fail.
 func failFirst(n int32) func(hold) error {
 	var calls atomic.Int32
 	return func(hold) error {
@@ -83,7 +83,7 @@ var storiesOfTCC = []story{
 		},
 		want: outcome{errors: "tm.ErrHeuristic", rows: "1=10+5 2=20+7 3=30 / 1=10 2=20 3=30",
 			calls: "try a, try b, confirm a", status: protocol.StatusCommitFailed},
-		onJava: func(want *outcome) { want.status = protocol.StatusCommitFailed }, // this it keeps
+		onJava: func(want *outcome) { want.status = protocol.StatusCommitFailed }, // Java does not forget this status
 	},
 	{
 		name: "cancel fails for good", tell: func(e *env) error {
@@ -109,8 +109,8 @@ var storiesOfTCC = []story{
 	},
 }
 
-// testAway: nobody can be told of the decision to commit, which stands all the
-// same; the action's process learns it when it is back.
+// testAway commits while the participant is disconnected. The decision must stand, and the participant must receive it
+// when it reconnects.
 func testAway(e *env) error {
 	s := e.newStub(protocol.TypeTCC, nil)
 	tx := e.begin(ample)
@@ -123,7 +123,7 @@ func testAway(e *env) error {
 	return err
 }
 
-// testSuspension: the try comes after its cancel.
+// testSuspension lets a try arrive after its cancel.
 func testSuspension(e *env) error {
 	action := e.action(hooks{beforeTry: func(ctx context.Context) error {
 		e.await(xid.FromContext(ctx), protocol.StatusTimeoutRollbacked, protocol.StatusFinished)

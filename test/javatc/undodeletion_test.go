@@ -18,9 +18,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// testUndoDeletion waits for the order to delete old undo logs. It has no
-// answer; the connection must go on, and nobody be alarmed: a Java coordinator
-// gives it for TCC actions, too.
+// testUndoDeletion waits for the coordinator's request to delete old undo records. The request has no reply, and the
+// connection must stay open. The client must not log a problem, although a Java coordinator also sends the request for
+// TCC actions.
 func testUndoDeletion(t *testing.T, tc *coordinator) {
 	var log syncbuf.Buffer
 	e := newEnv(t, tc, client.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})

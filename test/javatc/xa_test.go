@@ -22,8 +22,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// testXA tells a coordinator of branches under XA: of two databases, of one that only
-// reads, and of one whose transaction times out while it is open.
+// testXA runs XA branches against a coordinator: branches in two databases, a read-only branch, and a branch that is
+// still open when its transaction times out.
 func testXA(t *testing.T, tc *coordinator) {
 	ctx := t.Context()
 	app := openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: application(), Logger: slog.Default()})
@@ -71,8 +71,8 @@ func testXA(t *testing.T, tc *coordinator) {
 	settled(x, "8 11")
 
 	begun := false
-	for timeout := short; !begun; timeout *= 2 { // which may pass too early on a busy machine
-		x, err = run(timeout, func(ctx context.Context) error { // the owner is busy elsewhere
+	for timeout := short; !begun; timeout *= 2 { // the timeout may expire too early on a busy machine
+		x, err = run(timeout, func(ctx context.Context) error { // the branch stays open while its owner is busy elsewhere
 			tx, err := maria.BeginTx(ctx, nil)
 			if err != nil {
 				return err
@@ -94,8 +94,8 @@ func testXA(t *testing.T, tc *coordinator) {
 	settled(x, "8 11")
 }
 
-// openXA opens a database with an account, and returns with it what counts the
-// branches of a transaction that are prepared there.
+// openXA opens a database with one account in XA mode. It also returns a function that counts a transaction's prepared
+// branches in that database.
 func openXA(t *testing.T, app *client.Client, driver, dsn string) (db *sql.DB, left func(x string) int) {
 	t.Helper()
 	plain, err := sql.Open(driver, dsn)

@@ -24,7 +24,7 @@ func TestCluster(t *testing.T) {
 	repeatAndKill(t, p, leader, others[0])
 
 	others[0].Kill()
-	others[0].Restart() // and never hears from the former leader
+	others[0].Restart() // the restarted node never hears from the former leader
 	require.Equal(t, "commit", at(t, others[0].Address()).begin(200, "k", beginBody).Decision)
 }
 
@@ -53,7 +53,8 @@ func TestSharedStores(t *testing.T) {
 	}
 }
 
-// repeatAndKill sends each request to two nodes at once, and kills the one that has decided during phase two.
+// repeatAndKill sends each request to two nodes concurrently. During phase two, it kills the node that made the
+// decision.
 func repeatAndKill(t *testing.T, p *participant, victim, survivor *testenv.Coordinator) {
 	a := at(t, victim.Address())
 	b := at(t, survivor.Address())

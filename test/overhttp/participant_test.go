@@ -20,7 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// commandLine returns a function that runs qiao and returns its output. It ignores the exit code, because a finding fails doctor.
+// commandLine returns a function that runs qiao and returns its output. It ignores the exit code, because "qiao doctor"
+// fails whenever it finds a problem.
 func commandLine(t *testing.T, server string) func(args ...string) string {
 	program := testenv.QiaoProgram(t)
 	return func(args ...string) string {
@@ -47,7 +48,7 @@ func TestFailingParticipantIsNamed(t *testing.T) {
 	overview, err := ops.Overview(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, host, overview.Away[0].Application)
-	for _, service := range []string{host, "checkout"} { // which may have enlisted itself
+	for _, service := range []string{host, "checkout"} { // checkout matches too, because it may have enlisted itself
 		assert.Contains(t, qiao("tx", "list", "--stuck", "--service", service), x)
 	}
 	assert.NotContains(t, qiao("tx", "list", "--stuck", "--service", "shop"), x)

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	patience  = 3 * time.Minute // only a hang takes it
+	patience  = 3 * time.Minute // only a hanging test reaches this timeout
 	poll      = 10 * time.Millisecond
 	secret    = "0123456789abcdef0123456789abcdef"
 	beginBody = `{"name":"order","businessKey":"订单-7","timeoutMillis":3600000}`
@@ -31,7 +31,7 @@ const (
 // participant records the calls that it accepts.
 type participant struct {
 	url string
-	// handlers answer for some actions instead.
+	// handlers holds handlers that replace the default reply for some actions.
 	handlers sync.Map
 
 	mu    sync.Mutex
@@ -60,7 +60,7 @@ func newParticipant(t *testing.T) *participant {
 	return p
 }
 
-// record ignores a repeat, as a fence does.
+// record notes a call. Like a fence, it ignores a repetition of the previous call.
 func (p *participant) record(x, call string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,7 +86,7 @@ func (p *participant) branch(action, body string) string {
 	return fmt.Sprintf(`{"action":%q,"confirm":"%sconfirm","cancel":"%[2]scancel?a=b","body":%s}`, action, p.url, body)
 }
 
-// flags are those of a server that may call the participant.
+// flags returns the server flags that allow calls to the participant.
 func (p *participant) flags(t *testing.T, more ...string) []string {
 	secrets := file(t, strings.Repeat("x", 32)+"\n"+secret+"\n")
 	return append(more, "--http-allow", p.url, "--http-secret-file", secrets, "--retry-after", "20ms", "--retry-max", "200ms")
@@ -98,14 +98,14 @@ func file(t *testing.T, text string) string {
 	return name
 }
 
-// answer has the fields of all answers. It fails to decode an id that is no string.
+// answer has the fields of all API responses. Decoding fails if an id is not a JSON string.
 type answer struct {
 	XID, Branch, Decision, Status, Message string
 	Done                                   bool
 	code                                   int
 }
 
-// app is an application at one node.
+// app is an application that sends its requests to one node.
 type app struct {
 	t       *testing.T
 	url     string
@@ -138,7 +138,8 @@ func (a app) once(method, path, body string) (got answer) {
 	return got
 }
 
-// do repeats a request as the guide says.
+// do sends a request, and repeats it after the statuses 503 and 429, as the guide recommends. It expects the final
+// status want.
 func (a app) do(want int, method, path, body string) (got answer) {
 	a.t.Helper()
 	for end := time.Now().Add(patience); time.Now().Before(end); <-time.After(poll) {

@@ -56,13 +56,13 @@ func TestMarksSurviveACrash(t *testing.T) {
 }
 
 const (
-	// Receipts list the first of these scopes.
+	// Receipts list the scope known, but not the scope unknown.
 	known, unknown uint64 = math.MaxUint64, 1
-	// Phase two ends on the first of these resources, and never on the second.
+	// Phase two finishes on the resource served, and never on the resource unserved.
 	served, unserved = "stock", "billing"
 )
 
-// testNodes commits at the first node what has registered at the second.
+// testNodes registers branches at the second node, and commits their transactions at the first.
 func testNodes(t *testing.T, nodes ...*testenv.Coordinator) {
 	a, b := connect(t, nodes[0]), connect(t, nodes[1])
 	logs := func() (all string) {
@@ -119,7 +119,7 @@ func testNodes(t *testing.T, nodes ...*testenv.Coordinator) {
 	}
 }
 
-// peer is a client that writes its own marks and receipts.
+// peer is a raw client that builds its own scope marks and receipts.
 type peer struct {
 	t    *testing.T
 	conn *rpc.Conn
@@ -164,14 +164,14 @@ func (p peer) begin() string {
 	return r.Message.(*protocol.GlobalBeginResult).XID
 }
 
-// register uses a request key as long as the SDK's longest.
+// register registers a branch, and reports whether that succeeded. Its request key is as long as the SDK's longest.
 func (p peer) register(x string, scope uint64, resource string) bool {
 	key := rand.Text() + ext.Mark{Scope: scope, Path: strings.Repeat("1.", ext.MaxPath/2)}.String()
 	r := p.call(&protocol.BranchRegister{XID: x, Type: protocol.TypeAT, ResourceID: resource, LockKey: "t:" + rand.Text()}, ext.Register{RequestKey: key}.Head())
 	return r.Message.(*protocol.BranchRegisterResult).Code == protocol.ResultSuccess
 }
 
-// commit sends a receipt for so many branches of the known scope.
+// commit requests a commit, with a receipt that lists the given number of branches for the scope known.
 func (p peer) commit(x string, branches uint64, checked bool) (committed bool, v ext.Verdict) {
 	_, id, _ := xid.Parse(x)
 	receipt := &ext.Receipt{Transaction: id, Scopes: []ext.Work{{Scope: known, Branches: branches}}}

@@ -1,5 +1,6 @@
-// Package registries_test has the tests that import every registry. In client/naming they would make the go mod tidy of
-// each user of the SDK resolve etcd's dependencies, which fails beside those of seata-go or Sentinel.
+// Package registries_test has the tests that import every registry. If they were in client/naming, "go mod tidy" would
+// resolve etcd's dependencies for every user of the SDK. That fails in a module that also depends on seata-go or
+// Sentinel.
 package registries_test
 
 import (
@@ -32,7 +33,8 @@ func TestCloseWhileConnecting(t *testing.T) {
 		"etcd": func(p int) (io.Closer, error) {
 			return etcd.New(etcd.Config{Endpoints: at(p), Username: "u", Password: "p"})
 		},
-		// Without a user it connects only to the gRPC port, which is higher by 1000.
+		// Without a user name, the Nacos client connects only to the gRPC port, which is 1000 above the configured
+		// port.
 		"Nacos": func(p int) (io.Closer, error) { return nacos.New(nacos.Config{Servers: at(p - 1000)}) },
 		"naming server": func(p int) (io.Closer, error) {
 			return namingserver.New(namingserver.Config{Servers: at(p), Group: "g", Username: "u", Password: "p"})

@@ -14,13 +14,14 @@ var rewrite = flag.Bool("rewrite", false, "write the list of anomalies into docs
 // anomaly is a difference from plain transactions that AT cannot prevent.
 type anomaly struct {
 	text string
-	// explains reports whether it can be the cause in a run of a scenario that admits it. If nil, it always can.
+	// explains reports whether the anomaly can be the cause in a given run of a scenario that admits it. nil means
+	// always.
 	explains func(*scenario, run) bool
-	// witness returns a scenario that must still show it, or nil if the server has none.
+	// witness returns a scenario that must still show the anomaly, or nil if there is none for the server.
 	witness func(*server) *scenario
 }
 
-// anomalies is the whole list. A schedule fails if it differs from plain transactions for another reason.
+// anomalies lists all known anomalies. A schedule fails if it differs from plain transactions for any other reason.
 var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, lockedByRead, pendingDebit, endedWait, lastAttempt, unprovenWait}
 
 var plainRead = &anomaly{
@@ -94,7 +95,7 @@ var endedWait = &anomaly{
 		return r.warning != "" && (sc.settings.counters || r.blocked || sc.witnessOf != nil)
 	},
 	witness: func(s *server) *scenario {
-		// Each takes one row, and then finds the other's taken.
+		// Each transaction takes one row, and then finds that the other transaction has taken the second row.
 		take := func(name, one, other string) program {
 			return statements(name, "UPDATE product SET n = 0 WHERE id = "+one+" AND n > 0", "UPDATE product SET n = 0 WHERE id = "+other+" AND n > 0")
 		}
@@ -131,7 +132,7 @@ var unprovenWait = &anomaly{
 	},
 }
 
-// witnesses returns the scenario of each anomaly on a server.
+// witnesses returns the witness scenario of each anomaly on a server.
 func witnesses(s *server) (all []*scenario) {
 	for _, a := range anomalies {
 		if sc := a.witness(s); sc != nil {
@@ -142,10 +143,10 @@ func witnesses(s *server) (all []*scenario) {
 	return all
 }
 
-// listed returns the anomaly that explains a run which the oracle does not allow, or nil.
+// explainingAnomaly returns the known anomaly that explains a run that the oracle does not allow, or nil.
 func listed(s *server, sc *scenario, r run) *anomaly {
 	admitted := []*anomaly{lockedByRead}
-	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // the second statement of its text
+	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // in a script, the tested statement comes second
 	switch {
 	case sc.strict, sc.noLostUpdate, sc.settings.preset == 2 && !sc.settings.sharedStore:
 		return nil

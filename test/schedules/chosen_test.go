@@ -1,6 +1,6 @@
 package schedules
 
-// statements is the program that runs some statements, and pays if the last has found or made a row.
+// statements returns a program that runs some statements, and pays if the last statement has found or changed a row.
 func statements(name string, texts ...string) program {
 	return program{name, func(s *session) {
 		var last answer
@@ -16,7 +16,7 @@ func statements(name string, texts ...string) program {
 const oneCart = "INSERT INTO cart VALUES (:id, 0);"
 
 var (
-	// addItem locks a cart for its global transaction, and adds to it in a later local one.
+	// addItem locks a cart for its global transaction, and adds an item to the cart in a later local transaction.
 	addItem = program{"add an item", func(s *session) {
 		s.step("UPDATE cart SET n = 10 WHERE id = :id")
 		s.commitLocal()
@@ -30,7 +30,8 @@ var (
 	}}
 )
 
-// chosen returns the scenarios that always run: faults that releases have had, and those of more statements or transactions.
+// handWritten returns the scenarios that always run: regression tests for bugs in releases, and scenarios with more
+// statements or transactions than the generated ones.
 func chosen(s *server) (all []*scenario) {
 	add := func(sc scenario, level levelChoice, in ...shape) {
 		sc.strict = true
@@ -62,7 +63,7 @@ func chosen(s *server) (all []*scenario) {
 		add(uuidKey.pair(s.kind("delete"), s.kind("update")), defaultLevel, autocommit)
 	}
 
-	// Under each preset, a query meets an undecided row, and a loaded row is saved.
+	// Under each preset, a query reads an undecided row, and a program loads and saves a row.
 	for preset := 1; preset <= 2; preset++ {
 		missedRead := dateKey.pair(s.kind("delete"), s.kind("select"))
 		missedRead.settings.preset = preset
@@ -73,13 +74,13 @@ func chosen(s *server) (all []*scenario) {
 		add(saving(preset, saveAtOnce, s.kind("update").program(byKey)), defaultLevel, autocommit)
 	}
 
-	// The holder commits, but not the value that the other has met.
+	// The holder commits, but not the value that the other transaction has seen.
 	reinsert := statements("delete and insert again", "DELETE FROM product WHERE id = :id", "INSERT INTO product VALUES (:id, :code, 7, 1)")
 	release := statements("claim and release", "INSERT INTO product VALUES (:id, :code, 7, 1)", "DELETE FROM product WHERE id = :id")
 	add(scenario{programs: []program{reinsert, s.kind("update").program(byKey)}, setup: oneRow, mirrored: true}, defaultLevel, autocommit)
 	add(scenario{programs: []program{release, s.kind(skip).program(byUnique)}, mirrored: true}, defaultLevel, autocommit)
 
-	// An UPDATE fails on a unique value, and another misses one of two rows.
+	// One UPDATE fails on a unique value, and another UPDATE misses one of its two rows.
 	rename := statements("take the unique value", "UPDATE product SET code = :code WHERE id = :otherid")
 	add(scenario{programs: []program{s.kind("insert").program(byUnique), rename}, mirrored: true,
 		setup: "INSERT INTO product VALUES (:otherid, NULL, 8, 1);"}, defaultLevel, autocommit, first)
@@ -92,7 +93,7 @@ func chosen(s *server) (all []*scenario) {
 		add(sc, defaultLevel, autocommit)
 	}
 
-	// Who has locked a parent row sees all that its previous holder did.
+	// A transaction that has locked a parent row must see all changes of the row's previous holder.
 	if s == postgreSQL {
 		add(scenario{programs: []program{addItem, lockThenCount}, setup: oneCart, mirrored: true}, otherDefault, first)
 	} else {

@@ -14,11 +14,11 @@ import (
 	qiaopgx "github.com/qiao-tx/qiao/datasource/pgx"
 )
 
-// answer is what a statement tells its program.
+// answer is the result that a statement returns to its program.
 type answer struct {
-	// text is compared with the oracle's.
+	// text is compared with the result of the same statement in the oracle.
 	text string
-	// rows counts those that it has changed or returned, and first is the first returned value.
+	// rows is the number of changed or returned rows, and first is the first returned value.
 	rows  int
 	first string
 	// generatedID is empty unless the driver reports one.
@@ -65,7 +65,7 @@ type conn interface {
 	end(ctx context.Context, commit bool) error
 }
 
-// sqlConn is a conn of database/sql.
+// sqlConn implements conn with database/sql.
 type sqlConn struct {
 	db *sql.DB
 	tx *sql.Tx
@@ -107,13 +107,14 @@ func (c *sqlConn) run(ctx context.Context, query string, args []any) (answer, er
 	}
 	n, err := result.RowsAffected()
 	a := countAnswer(n)
-	if id, _ := result.LastInsertId(); id > lastBase { // PostgreSQL has none
+	if id, _ := result.LastInsertId(); id > lastBase { // PostgreSQL does not report an id
 		a.generatedID = strconv.FormatInt(id, 10)
 	}
 	return a, err
 }
 
-// batchConn sends each statement to the native pool in a batch, behind one that changes nothing of interest.
+// batchConn sends each statement to the native pgx pool in a batch, after a filler statement that does not affect the
+// outcome.
 type batchConn struct {
 	pool   *qiaopgx.Pool
 	tx     pgx.Tx
@@ -164,7 +165,7 @@ func (c *batchConn) run(ctx context.Context, query string, args []any) (a answer
 	return rowsAnswer(values), err
 }
 
-// savepointConn lets a plain transaction of PostgreSQL go on after an error, as a global one can.
+// savepointConn lets a plain PostgreSQL transaction continue after an error, as a global transaction can.
 type savepointConn struct{ *sqlConn }
 
 func (c savepointConn) run(ctx context.Context, query string, args []any) (answer, error) {

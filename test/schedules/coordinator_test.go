@@ -13,10 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// coordinator shows the requests of a service to the scheduler, and passes them to a real coordinator.
+// coordinator reports a service's requests to the scheduler, and forwards them to a real coordinator.
 //
-// A request that would wait there is repeated after each step instead, so that the scheduler knows of the wait without
-// looking. The order of several waiters is left to the simulator of the coordinator.
+// A request that would wait at the real coordinator is repeated after each step instead, so that the scheduler knows
+// directly that it is waiting. The order of several waiters is tested by the coordinator's simulator, not here.
 type coordinator struct {
 	rm.Coordinator
 	// actors has an *actor for each XID.
@@ -26,7 +26,8 @@ type coordinator struct {
 
 func (c *coordinator) Unwrap() rm.Coordinator { return c.Coordinator }
 
-// actorOf returns nil if a request has only rows that no other transaction uses.
+// actorOf returns the actor of the transaction xid. It returns nil if lockKey has only rows that no other transaction
+// uses.
 func (c *coordinator) actorOf(xid, lockKey string) *actor {
 	a, _ := c.actors.Load(xid)
 	for table := range strings.SplitSeq(lockKey, ";") {
@@ -37,10 +38,11 @@ func (c *coordinator) actorOf(xid, lockKey string) *actor {
 	return nil
 }
 
-// request sends a request that waits for a held row if wait is positive. ask sends it with another wait.
+// request sends a request under the scheduler's control. If wait is positive, the request waits for a locked row. ask
+// sends the request to the real coordinator, with the wait that it is given.
 func (c *coordinator) request(what, xid, lockKey string, wait time.Duration, ask func(wait time.Duration) error) error {
 	a := c.actorOf(xid, lockKey)
-	if a == nil || wait > 0 && !a.isCaller() { // its statement is blocked in the database, where the scheduler sees it
+	if a == nil || wait > 0 && !a.isCaller() { // the actor's statement is blocked in the database, where the scheduler sees it
 		return ask(wait)
 	}
 	a.stop(pause{state: requesting, what: what, concurrent: !a.isCaller()})
@@ -111,19 +113,19 @@ func (c *coordinator) CheckRead(ctx context.Context, xid, resource, lockKey stri
 	var checked ext.ReadChecked
 	began := time.Now().Add(-time.Duration(read.AgeMicros) * time.Microsecond)
 	decided, err := poll(c.actorOf(xid, lockKey), q.Cursor != 0, func() (decided ext.Decided, err error) {
-		read.AgeMicros = time.Since(began).Microseconds() // or the outcome would depend on how long the scheduler has held it back
+		read.AgeMicros = time.Since(began).Microseconds() // otherwise the outcome would depend on how long the scheduler delayed the request
 		decided, checked, err = c.Coordinator.(readTracker).CheckRead(ctx, xid, resource, lockKey, q, read)
 		return decided, err
 	})
 	return decided, checked, err
 }
 
-// CheckWrites needs no place in the schedule, since its rows are locked.
+// CheckWrites need not be scheduled, because its rows are already locked.
 func (c *coordinator) CheckWrites(ctx context.Context, xid, resource string, writes ext.CheckWrites) (*ext.StaleWrite, error) {
 	return c.Coordinator.(readTracker).CheckWrites(ctx, xid, resource, writes)
 }
 
-// poll lets the SDK poll for a decision, but holds each poll back until its answer is news.
+// poll lets the SDK poll for a decision, but delays each poll until its result has changed.
 func poll(a *actor, polls bool, ask func() (ext.Decided, error)) (ext.Decided, error) {
 	if a == nil {
 		return ask()

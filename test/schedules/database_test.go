@@ -21,17 +21,19 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// patience ends what hangs. No wait of the SDK runs out before it: the scheduler ends those that nothing else can.
+// patience is the timeout after which a hanging test fails. No wait of the SDK expires earlier. The scheduler itself
+// ends the waits that could otherwise never end.
 const patience = 2 * time.Minute
 
 // server is a database product.
 type server struct {
 	name, initial, driver string
 	dsn                   func(testing.TB) string
-	// levels are the isolation levels under test. The first is the server's default, and setting changes that.
+	// levels are the isolation levels under test. The first is the server's default, and setting changes the default to
+	// the second.
 	levels  [2]sql.IsolationLevel
 	setting string
-	// serial declares a generated key, and restart makes its values seven digits long.
+	// serial is the SQL that declares a generated key, and restart makes the generated values seven digits long.
 	serial, restart string
 }
 
@@ -48,13 +50,13 @@ var (
 	servers = []*server{mariaDB, mySQL, postgreSQL}
 )
 
-// settings are those of a data source.
+// settings configure a data source.
 type settings struct {
 	// otherDefault makes the server's second level the default of its sessions.
 	otherDefault, lockReads, counters, scripts, native bool
-	// preset, unless 0, replaces lockReads by that preset's rule for reads, along with DecidedAnswers.
+	// preset, unless it is 0, replaces lockReads with that preset's rule for reads, and enables DecidedAnswers.
 	preset int
-	// sharedStore has the coordinator answer as a node that shares its store with others.
+	// sharedStore makes the coordinator reply like a node that shares its store with other nodes.
 	sharedStore bool
 }
 
@@ -64,8 +66,8 @@ type database struct {
 	server *server
 	dsn    string
 	plain  *sql.DB
-	// base is the id of the contested row. Each schedule gets another, since the SDK treats rows differently that were
-	// contended lately.
+	// base is the id of the contended row. Each schedule gets a new id, because the SDK treats recently contended rows
+	// differently.
 	base int
 
 	coordinatorAddress string
@@ -122,12 +124,12 @@ func (d *database) dsnWith(with settings) string {
 	return config.FormatDSN()
 }
 
-// Ids that the test chooses have six digits, of which only the last appears in outcomes.
+// The ids that the test chooses have six digits. Only the last digit appears in outcomes.
 const firstBase, lastBase = 100_000, 999_990
 
 var longNumber = regexp.MustCompile(`\d{6,}`)
 
-// normalize removes from a text what differs between two runs of one schedule.
+// normalize removes the parts of ids that differ between two runs of the same schedule.
 func normalize(text string) string {
 	return longNumber.ReplaceAllStringFunc(text, func(id string) string {
 		if len(id) > 6 {
@@ -172,7 +174,7 @@ func (d *database) rows(sc *scenario) string {
 	return list(values)
 }
 
-// list is the text of rows in no particular order.
+// list formats rows in a canonical order, so that their original order does not matter.
 func list(values []string) string {
 	normal := make([]string, len(values))
 	for i, value := range values {
@@ -184,7 +186,7 @@ func list(values []string) string {
 
 var parameter = regexp.MustCompile(`:[a-z]+`)
 
-// value returns that of a parameter for the transaction with the number who.
+// value returns the value of the parameter name for the transaction with the number who.
 func (d *database) value(name string, who int) any {
 	offset := map[string]int{":ownid": who, ":owncode": who, ":otherid": 5}[name]
 	switch {
@@ -202,7 +204,8 @@ func (d *database) withLiterals(text string, who int) string {
 	})
 }
 
-// bind replaces the parameters of a text by the driver's placeholders. A script cannot have any.
+// bind replaces the parameters in text with the driver's placeholders. A script of several statements cannot have
+// placeholders, so it gets literals.
 func (d *database) bind(text string, who int) (query string, args []any) {
 	if strings.Contains(text, ";") {
 		return d.withLiterals(text, who), nil
@@ -227,7 +230,8 @@ type service struct {
 	pool *qiaopgx.Pool
 }
 
-// serviceWith keeps one service at a time, to spare the server's connections.
+// serviceWith returns a service with the given settings. It keeps only one service open at a time, to save database
+// connections.
 func (d *database) serviceWith(with settings) *service {
 	if d.service != nil && d.service.settings == with {
 		return d.service

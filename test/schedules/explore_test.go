@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// explore yields each schedule of a scenario. It plays one to its end, and then goes back to the choices that it has
-// passed over, from the start: a database cannot be forked.
+// explore yields each schedule of a scenario, depth first. It plays one schedule to its end, and then returns to the
+// choices that it skipped. A database cannot be forked, so every schedule is played from the start.
 func (d *database) explore(sc *scenario, on *service) iter.Seq[run] {
 	return func(yield func(run) bool) {
 		for pending := [][]choice{nil}; len(pending) > 0; {
@@ -20,7 +20,8 @@ func (d *database) explore(sc *scenario, on *service) iter.Seq[run] {
 	}
 }
 
-// follow plays the first schedule that begins with some choices, and returns the prefixes of the others.
+// follow plays the first schedule that begins with prefix, and returns the prefixes of the schedules that branch off
+// from it.
 func (d *database) follow(sc *scenario, on *service, prefix []choice) (r run, alternatives [][]choice) {
 	w := &walk{prefix: prefix}
 	r = d.play(sc, on, w)
@@ -28,10 +29,10 @@ func (d *database) follow(sc *scenario, on *service, prefix []choice) (r run, al
 	return r, w.alternatives
 }
 
-// walk is the strategy that repeats some choices, and then takes the first of each.
+// walk is the strategy that replays a prefix of choices, and then always takes the first enabled choice.
 type walk struct {
 	prefix, made []choice
-	// alternatives are the prefixes of the other schedules that begin as this one.
+	// alternatives are the prefixes of the other schedules that begin like this schedule.
 	alternatives [][]choice
 }
 

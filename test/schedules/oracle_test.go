@@ -10,18 +10,19 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// oracle knows outcomes of plain local transactions on one server. It is safe for concurrent use.
+// oracle caches the possible outcomes of plain local transactions on one server. It is safe for concurrent use.
 type oracle struct{ known sync.Map }
 
-// outcomes are those of one scenario, whatever its shape and settings.
+// outcomes holds the known outcomes of one scenario, regardless of its shape and settings.
 type outcomes struct {
 	mu       sync.Mutex
 	seen     map[string]bool
 	complete bool
 }
 
-// allows reports whether plain transactions can end as a run did, and otherwise lists how they can end. Nearly all
-// outcomes are those of a serial order, so it tries these first. No other counts where no update may be lost.
+// allows reports whether plain transactions can have the same outcome as the run r. If not, it also lists their
+// possible outcomes. It tries the serial orders first, because they produce nearly all outcomes. In a scenario with
+// noLostUpdate, only serial orders count.
 func (o *oracle) allows(d *database, sc *scenario, r run) (ok bool, all []string) {
 	plain := *sc
 	plain.isOracle = true
@@ -50,7 +51,7 @@ func (o *oracle) allows(d *database, sc *scenario, r run) (ok bool, all []string
 	return false, slices.Sorted(maps.Keys(known.seen))
 }
 
-// permutations yields the orders of the numbers from 1 to n, the ascending one first.
+// permutations yields the permutations of the numbers from 1 to n, starting with the ascending order.
 func permutations(n int) iter.Seq[[]int] {
 	return func(yield func([]int) bool) {
 		if n == 0 {

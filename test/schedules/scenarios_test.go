@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// scenario is some programs with all that they run under.
+// scenario is a set of programs, with the data and the configuration that they run with.
 type scenario struct {
 	programs []program
 	// setup inserts the first rows. Each of its statements ends with a semicolon.
@@ -16,16 +16,19 @@ type scenario struct {
 	keyType *keyType
 	shape   shape
 	level   sql.IsolationLevel
-	// levelByBeginTx means that the program asks for the level, which is otherwise the default of its session.
+	// levelByBeginTx means that the program passes the level to BeginTx. Otherwise the level is the session's default.
 	levelByBeginTx bool
 	settings       settings
-	// unnamed means that its statements give no key, and strict that it admits no anomaly at all.
+	// unnamed means that the statements do not identify their row by a key. strict means that the scenario admits no
+	// anomaly at all.
 	unnamed, strict bool
-	// noLostUpdate means that it must end as some serial order does. Plain transactions could lose an update in it.
+	// noLostUpdate means that the outcome must match a serial order, even though plain transactions could lose an
+	// update.
 	noLostUpdate bool
-	// witnessOf is the anomaly that it must show, or nil.
+	// witnessOf is the anomaly that the scenario must show, or nil.
 	witnessOf *anomaly
-	// mirrored means that another scenario has the programs in the other order, so the first can always begin.
+	// mirrored means that another scenario has the programs in the opposite order, so here the first program can always
+	// take the first step.
 	mirrored bool
 	isOracle bool
 }
@@ -83,8 +86,9 @@ func (sc scenario) at(s *server, shape shape, level levelChoice) *scenario {
 	return &sc
 }
 
-// pair has two statements contend for one row, which is there unless the first would fail on it or skip it. An upsert
-// needs both setups, so variant chooses.
+// pair returns a scenario in which two statements contend for one row. The row exists initially, unless the first
+// statement would then fail or skip it. An upsert must be tested with and without the row, and variant chooses between
+// the two.
 func pair(one, other kind, by *addressing, variant int) scenario {
 	sc := scenario{programs: []program{one.program(by), other.program(by)}, setup: oneRow, mirrored: true}
 	if one.inserts() && (!one.upserts() || variant%2 == 0) {
@@ -96,7 +100,7 @@ func pair(one, other kind, by *addressing, variant int) scenario {
 	return sc
 }
 
-// generated returns the scenarios of two statements, each once.
+// generated returns the scenarios of two statements, without duplicates.
 func generated(s *server) (all []*scenario) {
 	seen := map[string]bool{}
 	add := func(sc *scenario) {
@@ -106,7 +110,8 @@ func generated(s *server) (all []*scenario) {
 		}
 	}
 	kinds := kindsOf(s)
-	// Each kind meets each other in all three addressings and all three shapes, which rotate with the levels.
+	// Each pair of statement kinds runs with all three addressings. The shapes and the levels rotate, so that each pair
+	// also gets all three shapes.
 	for i, one := range kinds {
 		for j, other := range kinds {
 			for k, by := range addressings {
@@ -114,7 +119,8 @@ func generated(s *server) (all []*scenario) {
 			}
 		}
 	}
-	// A holder matters by what it does to the row. So these few meet each kind in every combination.
+	// Only the holder's effect on the row matters. So only these three holders run against each kind in every
+	// combination.
 	for _, holder := range []string{"insert", "update", "delete"} {
 		for _, other := range kinds {
 			for _, by := range []*addressing{byKey, byUnique} {
@@ -127,7 +133,8 @@ func generated(s *server) (all []*scenario) {
 	return all
 }
 
-// underPreset repeats the scenarios in which a plain query meets a holder, since each preset protects it in its own way.
+// underPreset repeats, under each preset, the scenarios in which a plain query reads a held row. Each preset protects
+// such a query in its own way.
 func underPreset(s *server) (all []*scenario) {
 	for _, holder := range []string{"insert", "update", "delete"} {
 		for _, other := range kindsOf(s) {
@@ -143,11 +150,11 @@ func underPreset(s *server) (all []*scenario) {
 			}
 		}
 	}
-	return slices.DeleteFunc(all, func(sc *scenario) bool { return sc.settings.counters }) // whose pending debits a query sees
+	return slices.DeleteFunc(all, func(sc *scenario) bool { return sc.settings.counters }) // a query sees the pending debits of a counter
 }
 
-// inEachShape returns a pair at both levels in each shape, with counters, in the batches of the native pool, and with a
-// coordinator on a shared store.
+// inEachShape returns variants of a scenario for each shape: at both isolation levels, with counters, in batches of the
+// native pool, and with a coordinator on a shared store.
 func inEachShape(s *server, sc scenario) (all []*scenario) {
 	counted := sc
 	batched := sc

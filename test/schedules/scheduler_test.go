@@ -27,7 +27,7 @@ const (
 	rollbackChoice action = "rollback"
 	// abortChoice is the rollback of a transaction that has failed.
 	abortChoice action = "abort"
-	// delayChoice holds a request to the coordinator back, until deliverChoice.
+	// delayChoice delays a request to the coordinator until deliverChoice.
 	delayChoice   action = "delay"
 	deliverChoice action = "deliver"
 	// retryChoice repeats a request that waits for a row, and expireChoice ends the wait.
@@ -35,7 +35,8 @@ const (
 	expireChoice action = "expire"
 )
 
-// choice is an action of one transaction. request numbers those of the transaction, for delayChoice.
+// choice is an action of the transaction with the number who. For delayChoice, request is the sequence number of the
+// transaction's request.
 type choice struct {
 	who     int
 	action  action
@@ -45,24 +46,25 @@ type choice struct {
 type actorState uint8
 
 const (
-	running    actorState = iota // which includes being blocked in the database
-	ready                        // for a step or a decision
-	requesting                   // it is about to send a request to the coordinator
-	late                         // that request is held back
-	waiting                      // for a row, at the coordinator
+	running    actorState = iota // executing, or blocked in the database
+	ready                        // ready for a step or a decision
+	requesting                   // about to send a request to the coordinator
+	late                         // its request to the coordinator is being delayed
+	waiting                      // waiting for a row at the coordinator
 	done
 )
 
-// pause is where an actor has stopped for the scheduler.
+// pause describes the point at which an actor has stopped to wait for the scheduler.
 type pause struct {
 	actor   *actor
 	state   actorState
 	actions []action
-	// what describes a request.
+	// request describes the request to the coordinator, for the transcript.
 	what string
-	// concurrent means that the actor's own goroutine goes on meanwhile.
+	// concurrent means that the actor's own goroutine keeps running during the pause.
 	concurrent bool
-	// repeated means that it waits as before the last retry, and optional that its statement can do without the wait.
+	// repeated means that the actor is in the same wait as before the last retry. optional means that its statement can
+	// finish without the wait.
 	repeated, optional bool
 	resume             chan action
 }
@@ -74,17 +76,18 @@ type actor struct {
 	name      string
 	goroutine string
 	result    result
-	// holdsRows means that it has registered a branch with rows that others may want.
+	// holdsRows means that the transaction has registered a branch with rows that other transactions may want.
 	holdsRows atomic.Bool
-	// toldOfRollback means that the current statement has last been told of a deadlock, or of a holder that is rolling back.
+	// toldOfRollback means that the last reply to the current statement reported a deadlock, or a holder that is
+	// rolling back.
 	toldOfRollback bool
 	warnings       hazard.Client
 
-	// The rest belongs to the scheduler.
+	// Only the scheduler uses the remaining fields.
 	pause    pause
 	steps    int
 	requests int
-	// blocked means that it has been seen waiting in the database.
+	// blocked means that the transaction has been seen waiting in the database.
 	blocked bool
 	// deciding means that its global commit or rollback has begun.
 	deciding bool
@@ -102,7 +105,7 @@ func (a *actor) finished() { a.scheduler.events <- pause{actor: a, state: done} 
 // isCaller reports whether the calling goroutine is the actor's own.
 func (a *actor) isCaller() bool { return goroutineHeader() == a.goroutine }
 
-// awaitsGoroutine reports whether the actor's own goroutine has stopped for another one.
+// awaitsGoroutine reports whether the actor's own goroutine is blocked waiting for another goroutine.
 func (a *actor) awaitsGoroutine() bool {
 	stacks := stackBuffers.Get().(*[]byte)
 	defer stackBuffers.Put(stacks)
@@ -143,32 +146,32 @@ type scheduler struct {
 	strategy strategy
 	actors   []*actor
 	events   chan pause
-	// delayed is the actor that has had a late request, and overtaken means that another one has acted since.
+	// delayed is the actor whose request was delayed. overtaken means that another actor has acted since then.
 	delayed   *actor
 	overtaken bool
-	// progress counts the pauses other than those of a wait that goes on as before.
+	// progress counts the pauses, except those that only repeat an unchanged wait.
 	progress int
 
 	mu         sync.Mutex
 	transcript []string
 }
 
-// run is a schedule that has ended.
+// run is the result of a finished schedule.
 type run struct {
 	results []result
-	// warning is why a committed transaction has answered without a proof, and blocked means that this one has also
-	// waited in the database.
+	// warning is the reason why a committed transaction returned a result without proof that its rows were decided.
+	// blocked means that this transaction also waited in the database.
 	warning    string
 	blocked    bool
 	rows       string
 	transcript string
 	err        error
-	// choices repeat it.
+	// choices are the scheduler's choices, with which the run can be replayed.
 	choices []choice
 	took    time.Duration
 }
 
-// outcome is what the oracle must be able to give too.
+// outcome formats the results and the final rows. The oracle must be able to produce the same text.
 func (r run) outcome() string {
 	var text strings.Builder
 	for i, result := range r.results {
@@ -244,11 +247,11 @@ func (s *scheduler) drive() error {
 		case len(enabled) > 0:
 			c := s.strategy.choose(enabled)
 			s.act(s.actors[c.who-1], c.action)
-		case len(waiters) > 0: // the coordinator would find this deadlock, or the wait would run out
+		case len(waiters) > 0: // a real coordinator would detect this deadlock, or the wait would time out
 			victim := waiters[max(slices.IndexFunc(waiters, func(a *actor) bool { return a.pause.optional }), 0)]
 			s.note(victim.name + "    stops waiting, as nothing else can go on")
 			s.resume(victim, expireChoice)
-		default: // the database will resolve it
+		default: // the database will resolve the deadlock
 			select {
 			case p := <-s.events:
 				s.handle(p)
@@ -293,13 +296,13 @@ func (s *scheduler) isRedundant(c choice) bool {
 	case c.action == stepChoice: // another scenario has the programs in the other order
 		return s.scenario.mirrored && a.who > 1 && s.actors[0].steps == 0
 	case c.action == rollbackChoice && s.delayed != nil && len(s.in(done)) == len(s.actors)-1:
-		return true // nobody is left to notice, and the schedule without the late request has checked the undo
+		return true // no other transaction is left to notice, and the schedule without the delay has checked the undo
 	}
 	// A decision before any other transaction has begun makes the schedule serial.
 	return !slices.ContainsFunc(s.actors, func(other *actor) bool { return other != a && other.steps > 0 })
 }
 
-// settle returns when no transaction can go on by itself.
+// settle returns when no transaction can make progress without the scheduler.
 func (s *scheduler) settle() error {
 	if err := s.awaitPauses(); err != nil {
 		return err
@@ -314,15 +317,16 @@ func (s *scheduler) settle() error {
 		if err := s.awaitPauses(); err != nil {
 			return err
 		}
-		if s.progress > before { // it may have freed rows, or another one that is not blocked any more
+		if s.progress > before { // this actor or an unblocked actor may have released rows, so start over
 			retried = -1
 		}
 	}
 	return nil
 }
 
-// firstLook and lastLook bound the growing intervals at which the database is asked for its waits. Asking costs more
-// than most steps, so the first look comes when these have ended even on a busy machine.
+// minPollInterval and maxPollInterval bound the growing interval at which the scheduler asks the database for its lock
+// waits. That query costs more than most steps, so the first interval is long enough for most steps to finish, even on
+// a busy machine.
 const firstLook, lastLook = 15 * time.Millisecond, 50 * time.Millisecond
 
 // awaitPauses returns when each transaction has paused, or is blocked in the database.

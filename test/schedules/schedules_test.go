@@ -27,7 +27,7 @@ var (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// selected returns the scenarios that the flags ask for. Those with the same settings follow each other.
+// selected returns the scenarios that the flags ask for, grouped by their settings.
 func selected(t *testing.T, s *server) []*scenario {
 	all := slices.Concat(generated(s), underPreset(s), respelled(s), saves(s))
 	if *only == "" && *sample > 0 {
@@ -65,7 +65,7 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
-// checker hands out the scenarios of one server, and judges their schedules.
+// checker distributes the scenarios of one server, and checks their schedules.
 type checker struct {
 	t         *testing.T
 	scenarios []*scenario
@@ -124,8 +124,8 @@ func (c *checker) check(d *database, sc *scenario) {
 // sideWait is the SDK's limit for a read on a side connection. No setting changes it.
 const sideWait = time.Second
 
-// replayAfterStall repeats a schedule that would fail if a stall of the machine may be the cause: it has lasted for
-// sideWait, and the SDK has warned that its answer lacks a proof.
+// replayAfterStall replays a schedule that would fail, if a stall of the machine may be the cause. A stall is suspected
+// if the run took at least sideWait, and the SDK warned that it could not prove a result.
 func (c *checker) replayAfterStall(d *database, sc *scenario, r run) run {
 	const replays = 3
 	for range replays {

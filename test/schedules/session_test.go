@@ -17,13 +17,14 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// program is the work of one transaction. Programs of the same name are the same.
+// program is the work of one transaction. Two programs with the same name must be identical.
 type program struct {
 	name string
 	run  func(*session)
 }
 
-// shape is where the statements of a global transaction run. The oracle always runs a program as one local transaction.
+// shape says how the statements of a global transaction are placed in local transactions. The oracle always runs a
+// program as one local transaction.
 type shape string
 
 const (
@@ -47,15 +48,15 @@ type session struct {
 	answers []string
 }
 
-// result is what has become of a transaction.
+// result is the outcome of one transaction.
 type result struct {
 	committed bool
 	answers   []string
-	// refused means that AT cannot run one of its statements under the scenario's settings.
+	// refused means that AT cannot run one of the statements under the scenario's settings.
 	refused bool
-	// staleWrite means that preset 2 has refused one of its overwrites.
+	// staleWrite means that preset 2 has refused one of the transaction's overwrites.
 	staleWrite bool
-	// err is one that the test does not expect.
+	// err is an error that the test does not expect.
 	err error
 }
 
@@ -101,7 +102,7 @@ func (s *session) openGlobal(on *service) {
 	}
 }
 
-// filler is a write to a row that no other transaction uses, and that leaves it as it is.
+// filler is a write that changes nothing, to a row that no other transaction uses.
 const filler = "UPDATE ledger SET n = n WHERE id = :who"
 
 // step runs a statement when the scheduler chooses.
@@ -116,7 +117,8 @@ func (s *session) step(text string) answer {
 	return s.then(text)
 }
 
-// then runs a statement at once. It is for those whose order does not matter, since no other transaction has their rows.
+// then runs a statement immediately, without the scheduler. Use it for statements whose order does not matter, because
+// no other transaction uses their rows.
 func (s *session) then(text string) answer {
 	s.beginLocal()
 	a := s.execute(text)
@@ -124,7 +126,7 @@ func (s *session) then(text string) answer {
 	return a
 }
 
-// beginLocal begins a local transaction if one is due, and reports whether it did.
+// beginLocal begins a local transaction if the shape needs one and none is open. It reports whether it did.
 func (s *session) beginLocal() bool {
 	if s.inLocal || s.global != nil && s.scenario.shape == autocommit {
 		return false
@@ -156,7 +158,8 @@ func (s *session) execute(text string) answer {
 	return a
 }
 
-// violationOf names the constraint of an error that a program takes for an answer.
+// violationOf names the constraint that err violates, or returns "". A program treats such an error as an ordinary
+// result.
 func violationOf(err error) string {
 	switch state, number := sqlerr.SQLState(err), sqlerr.MySQLNumber(err); {
 	case state == "23505", number == 1062:
@@ -169,7 +172,8 @@ func violationOf(err error) string {
 	return ""
 }
 
-// commitLocal ends the local transaction of a global one. A further statement begins another.
+// commitLocal commits the open local transaction of a global transaction. The next statement begins a new local
+// transaction.
 func (s *session) commitLocal() {
 	if s.inLocal && s.global != nil {
 		s.awaitTurn(stepChoice)
@@ -196,7 +200,7 @@ func (s *session) failIf(err error) {
 	}
 	if s.inLocal {
 		s.inLocal = false
-		_ = s.conn.end(s.ctx, false) // the server may have done that
+		_ = s.conn.end(s.ctx, false) // the server may have rolled back already
 	}
 	if s.global != nil {
 		s.decide(false)
@@ -204,13 +208,13 @@ func (s *session) failIf(err error) {
 	runtime.Goexit()
 }
 
-// isRetryable reports whether an error tells the program to try its transaction again.
+// isRetryable reports whether err means that the program should retry its transaction.
 func isRetryable(err error) bool {
 	return slices.Contains([]string{"40001", "40P01"}, sqlerr.SQLState(err)) || sqlerr.MySQLNumber(err) == 1213 ||
 		errors.Is(err, rm.ErrLockConflict) || errors.Is(err, datasource.ErrRowsMoved)
 }
 
-// check ends the goroutine after an error of the test's own.
+// check ends the goroutine if err is not nil. It is for errors of the test itself.
 func (s *session) check(err error) {
 	if err != nil {
 		s.result.err = err
@@ -218,7 +222,8 @@ func (s *session) check(err error) {
 	}
 }
 
-// decide commits or rolls back. Without locks, neither the time nor the kind of a decision matters to others.
+// decide commits or rolls back. If the transaction holds no rows, its decision cannot affect the others, so it does not
+// wait for the scheduler.
 func (s *session) decide(mayCommit bool) {
 	commit := mayCommit
 	switch {

@@ -9,7 +9,7 @@ import (
 // keyType is a column type with a key that the database stores in another spelling.
 type keyType struct {
 	name string
-	// servers has the initials of the servers with this type, as in kind.
+	// servers has the initials of the servers that support this type, as in kind.servers.
 	servers           string
 	declared, literal string
 }
@@ -41,7 +41,7 @@ func (k *keyType) emptyTable() string {
 	return fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (id INT, k %s, n INT NOT NULL, PRIMARY KEY (id, k)); DELETE FROM %[1]s", k.table(), k.declared)
 }
 
-// pair has two statements contend for one row of the type's table.
+// pair returns a scenario in which two statements contend for one row of the type's table.
 func (k *keyType) pair(one, other kind) scenario {
 	by := &addressing{
 		name:    "by respelled " + k.name,
@@ -59,7 +59,8 @@ func (k *keyType) pair(one, other kind) scenario {
 	return sc
 }
 
-// respelled returns scenarios in which an insert meets an undecided insert, and other statements an undecided update or delete.
+// respelled returns scenarios with keys that the database stores in another spelling. An insert runs against an
+// undecided insert, and other statements against an undecided update or delete.
 func respelled(s *server) (all []*scenario) {
 	skip := "insert ignore"
 	if s == postgreSQL {
@@ -78,7 +79,7 @@ func respelled(s *server) (all []*scenario) {
 				variants = append(variants, sc)
 			}
 			for _, sc := range variants {
-				if k == dateKey { // which only the server can convert, on a connection that depends on the shape and the level
+				if k == dateKey { // only the server can convert this key, on a connection that depends on the shape and the level
 					all = append(all, inEachShape(s, sc)...)
 				} else {
 					all = append(all, sc.at(s, shapes[(i+j)%len(shapes)], defaultLevel))
@@ -86,5 +87,5 @@ func respelled(s *server) (all []*scenario) {
 			}
 		}
 	}
-	return slices.DeleteFunc(all, func(sc *scenario) bool { return sc.settings.counters }) // these tables have none
+	return slices.DeleteFunc(all, func(sc *scenario) bool { return sc.settings.counters }) // these tables have no counters
 }

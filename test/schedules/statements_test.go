@@ -10,11 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// addressing is how a statement chooses the contested row. The texts replace the placeholders of a kind.
+// addressing is the way in which a statement selects the contended row. Its strings replace the placeholders in
+// kind.text.
 type addressing struct {
 	name string
-	// where finds the row. columns and values insert it, spare inserts a row that nobody else wants, and target is the
-	// column of ON CONFLICT.
+	// where finds the row, and columns and values insert it. spare inserts a row that no other transaction uses. target
+	// is the column of ON CONFLICT.
 	where, columns, values, spare, target string
 }
 
@@ -28,9 +29,10 @@ var (
 // kind is a kind of statement on the table product.
 type kind struct {
 	name string
-	// reference is its row in the table of docs/at-reference.md. Further kinds have none.
+	// reference names the kind's row in the table in docs/at-reference.md. It is empty if the table does not list the
+	// kind.
 	reference string
-	// servers has the initials of those that can run it: a for MariaDB, y for MySQL, p for PostgreSQL.
+	// servers has the initials of the servers that can run the statement: a for MariaDB, y for MySQL, p for PostgreSQL.
 	servers string
 	text    string
 }
@@ -125,7 +127,7 @@ func (k kind) inserts() bool {
 	return strings.HasPrefix(k.text, "INSERT") || strings.HasPrefix(k.text, "REPLACE")
 }
 
-// upserts reports whether it also changes a row that exists.
+// upserts reports whether the statement is an insert that also changes an existing row.
 func (k kind) upserts() bool {
 	return k.inserts() && (strings.Contains(k.text, " UPDATE ") || strings.HasPrefix(k.text, "REPLACE"))
 }
@@ -136,7 +138,8 @@ func (k kind) isPlainRead() bool {
 
 func (k kind) isScript() bool { return strings.Contains(k.text, ";") }
 
-// program runs the statement, and pays if it has found or made a row. It goes on with a generated id, if it gets one.
+// program returns a program that runs the statement, and pays if it has found or changed a row. If the statement
+// returns a generated id, the program also updates that row.
 func (k kind) program(by *addressing) program {
 	text := strings.NewReplacer("{where}", by.where, "{columns}", by.columns, "{values}", by.values, "{spare}", by.spare,
 		"{target}", by.target).Replace(k.text)

@@ -38,8 +38,8 @@ var (
 	jvmOrders     = flag.Int64("jvm-orders", 50_000, "how many uncontended orders that includes at least")
 )
 
-// BenchmarkOrders runs the orders of qiao bench app under the AT of Qiao, Java Seata and seata-go: see make compare.
-// Every service is a process that gets its orders over the loopback, so all pay the same for that.
+// BenchmarkOrders runs the orders of "qiao bench app" in AT mode with Qiao, Java Seata and seata-go; see "make
+// compare". Every service is a separate process that receives its orders over loopback, so all have the same overhead.
 func BenchmarkOrders(b *testing.B) {
 	workloads, err := appbench.Select(appbench.Workloads(), strings.Split(*workloadNames, ","))
 	require.NoError(b, err, "--workload")
@@ -49,7 +49,7 @@ func BenchmarkOrders(b *testing.B) {
 	ours := testenv.Qiao(b).Address()
 	theirs := testenv.JavaTC(b, testenv.JavaTCOptions{
 		Host: "127.0.0.2", JVM: []string{"-Xms1g", "-Xmx1g"}, Properties: map[string]string{
-			"logging.level.root":                    "OFF", // but for the line that says it is ready:
+			"logging.level.root":                    "OFF", // except for the line that reports readiness:
 			"logging.level.io.seata.core.rpc.netty": "INFO", "logging.level.org.apache.seata.core.rpc.netty": "INFO",
 		},
 	}).Address()
@@ -92,7 +92,7 @@ func BenchmarkOrders(b *testing.B) {
 			o.Network = network
 			report, err := appbench.Run(b.Context(), o)
 			for i := range report.Results {
-				report.Results[i].CPU, report.Results[i].Allocations = nil, nil // they are the callers', not the service's
+				report.Results[i].CPU, report.Results[i].Allocations = nil, nil // these measure the callers, not the service
 			}
 			fmt.Printf("\n### %s\n\n%s\n", database.name, report.Markdown())
 			require.NoError(b, err)
@@ -102,8 +102,8 @@ func BenchmarkOrders(b *testing.B) {
 	}
 }
 
-// warmUp lets both JVMs compile the code of each workload, and then runs uncontended orders, the most in a given time.
-// Their rates, in the progress lines, show whether the time was enough.
+// warmUp lets both JVMs compile the code of each workload. It then runs uncontended orders, which give the most
+// executions in a given time. Their rates, in the progress lines, show whether the warm-up was long enough.
 func warmUp(b *testing.B, o appbench.Options, java appbench.Mode, total time.Duration, orders int64) {
 	if total <= 0 {
 		return
@@ -198,8 +198,8 @@ func remote(address string, callers int, stop func() error) (appbench.Service, e
 		var answer string
 		err := cmp.Or(conn.SetDeadline(deadline), json.NewEncoder(conn).Encode(o), json.NewDecoder(conn).Decode(&answer))
 		if err != nil {
-			_ = conn.Close()        // a late answer must not count for the next order
-			time.Sleep(time.Second) // or the caller would spin on the closed connection
+			_ = conn.Close()        // a late reply must not count for the next order
+			time.Sleep(time.Second) // otherwise the caller would spin on the closed connection
 			return &appbench.Failure{Cause: "no answer", Example: err.Error()}
 		}
 		return failure(answer)
@@ -217,7 +217,7 @@ var causes = []struct {
 	{"other", regexp.MustCompile(`.`)},
 }
 
-// failure classifies a service's answer by its text. It returns nil for that of a commit, which is empty.
+// failure classifies a service's reply by its text. It returns nil for the empty reply, which means a commit.
 func failure(answer string) error {
 	for _, cause := range causes {
 		if cause.text.MatchString(answer) {

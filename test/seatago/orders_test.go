@@ -26,10 +26,11 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 )
 
-// ordersCommand, followed by an orderService as JSON, makes this program that service instead of the tests.
+// ordersCommand is the argument that makes the test binary run an order service instead of the tests. It is followed by
+// an orderService as JSON.
 const ordersCommand = "orders"
 
-// orderTimeout bounds an order of a Go service, and Java's wait for a pooled connection.
+// orderTimeout limits an order of a Go service, and Java's wait for a pooled connection.
 const orderTimeout = 10 * time.Second
 
 // orderService runs the benchmark's orders in Go, with the protocol of testdata/java/Orders.java.
@@ -77,7 +78,7 @@ func (s orderService) open() (appbench.Service, error) {
 	if err != nil {
 		return appbench.Service{}, err
 	}
-	s.Setup.Workload = workloads[0] // JSON has lost its counters
+	s.Setup.Workload = workloads[0] // the workload's counters were lost in JSON
 	return modes[0].Open(context.Background(), s.Setup)
 }
 
@@ -95,7 +96,7 @@ func (s orderService) openSeataGo() (appbench.Service, error) {
 	})
 	seatasource.RegisterTableCache(types.DBTypeMySQL, &schemas{TableMetaCache: seatasource.GetTableCache(types.DBTypeMySQL)})
 	place := func(ctx context.Context, o appbench.Order) error {
-		var cause error // seata-go does not wrap it, and swallows panics
+		var cause error // kept here because seata-go does not wrap the error, and swallows panics
 		config := &seatatm.GtxConfig{Name: "order", Timeout: time.Minute}
 		err := seatatm.WithGlobalTx(ctx, config, func(ctx context.Context) (err error) {
 			defer func() {
@@ -114,8 +115,8 @@ func (s orderService) openSeataGo() (appbench.Service, error) {
 	return appbench.Service{Place: place, Close: func() error { return nil }}, err
 }
 
-// schemas stands before the schema cache of seata-go 1.2.0, which leaks a connection on every look-up and so exhausts
-// the database within a second.
+// schemas is a cache in front of the schema cache of seata-go 1.2.0. That cache leaks a connection on every lookup, and
+// so exhausts the database's connections within a second.
 type schemas struct {
 	seatasource.TableMetaCache
 	tables sync.Map
@@ -144,7 +145,7 @@ func answerOrders(conn net.Conn, service appbench.Service) {
 			answer = err.Error()
 		}
 		cancel()
-		_ = out.Encode(answer) // the next read fails as well
+		_ = out.Encode(answer) // if this fails, the next read fails too
 	}
 }
 

@@ -30,9 +30,11 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// settings are those of a seatago.yml that are needed. The validation of data is off because
-// that of seata-go 1.2.0 fails when a table has a column that the statement does not set. Heartbeats are
-// rare because they have ids of their own, and one takes the answer to a waiting request with the same id.
+// settings is a minimal seatago.yml.
+//
+// Data validation is off, because in seata-go 1.2.0 it fails if a table has a column that the statement does not set.
+// Heartbeats are rare, because they have their own sequence of ids, and a heartbeat can consume the reply to a pending
+// request with the same id.
 const settings = `seata:
   application-id: stock
   tx-service-group: default_tx_group
@@ -50,27 +52,27 @@ const settings = `seata:
       default: %s
 `
 
-// event is what the service tells, and the test's leave to go on.
+// event is a notification from the service. The service waits until the test closes answered.
 type event struct {
 	what, more string
 	answered   chan struct{}
 }
 
-// service is a running one.
+// service is a running seata-go service.
 type service struct {
 	t      *testing.T
 	events chan event
 	url    string
-	// result has the error of the work that runs.
+	// result receives the error text of the work in progress.
 	result chan string
 }
 
-// patience ends a hang.
+// patience is the timeout after which a hanging test fails.
 const patience = 2 * time.Minute
 
 func listen() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 
-// tell tells the test what happens, and waits until it goes on.
+// notifyTest sends an event to the test, and waits until the test lets the service continue.
 func tell(what, more string) error {
 	answer, err := http.Get(os.Getenv(testVariable) + "/" + what + "?more=" + url.QueryEscape(more))
 	if err != nil {
@@ -98,7 +100,7 @@ func start(t *testing.T, coordinator, dsn string) *service {
 	process := exec.Command(os.Args[0])
 	process.Env = append(os.Environ(), serviceVariable+"="+file, dsnVariable+"="+dsn, testVariable+"="+listener.URL, "GORACE=exitcode=0")
 	process.Stdout, process.Stderr = t.Output(), t.Output()
-	_, err := process.StdinPipe() // ends with the tests, however they end
+	_, err := process.StdinPipe() // the pipe closes when the test process exits, for whatever reason
 	require.NoError(t, err)
 	require.NoError(t, process.Start())
 	t.Cleanup(func() {
@@ -109,8 +111,7 @@ func start(t *testing.T, coordinator, dsn string) *service {
 	return s
 }
 
-// next waits for an event, does something while the service waits, and returns what the
-// service told.
+// next waits for the named event, calls do while the service is waiting, and returns the event's detail.
 func (s *service) next(what string, do func()) string {
 	s.t.Helper()
 	select {
@@ -130,7 +131,7 @@ func (s *service) next(what string, do func()) string {
 	}
 }
 
-// run has the service do its work. ended returns its error.
+// run makes the service start some work. Call ended to get its error.
 func (s *service) run(o work) {
 	body, err := json.Marshal(o)
 	require.NoError(s.t, err)
@@ -165,7 +166,7 @@ func (s *service) ended() string {
 	return ""
 }
 
-// way leads to the coordinator and can be cut.
+// coordinatorProxy forwards connections to the coordinator, and can cut them.
 type way struct {
 	mu    sync.Mutex
 	conns []net.Conn
@@ -228,7 +229,7 @@ func TestAServiceOfSeataGo(t *testing.T) {
 		require.NoError(t, plain.QueryRow("SELECT count FROM stock WHERE id = 7").Scan(&n))
 		return n
 	}
-	s := start(t, way.to(t, coordinator), dsn+"?interpolateParams=true") // seata-go needs it
+	s := start(t, way.to(t, coordinator), dsn+"?interpolateParams=true") // seata-go needs this parameter
 
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "order"})
 	require.NoError(t, err)
@@ -244,7 +245,7 @@ func TestAServiceOfSeataGo(t *testing.T) {
 	}
 	update := []string{"UPDATE stock SET count = count - 3 WHERE id = 7"}
 
-	// AT: a commit, and a rollback of which our service respects the lock meanwhile.
+	// AT: first a commit, then a rollback. Our service must respect the second transaction's lock while it is open.
 	s.run(work{Statements: update})
 	s.next("worked", nil)
 	require.Empty(t, s.ended())
@@ -264,7 +265,7 @@ func TestAServiceOfSeataGo(t *testing.T) {
 	testTCC(s, &way, &operator.Client{Server: coordinator})
 }
 
-// testTCC has an action confirmed and cancelled.
+// testTCC checks that an action is confirmed after a commit, and cancelled after a rollback.
 func testTCC(s *service, way *way, people *operator.Client) {
 	t := s.t
 	for _, fail := range []bool{false, true} {
@@ -280,7 +281,7 @@ func testTCC(s *service, way *way, people *operator.Client) {
 		}
 	}
 
-	// A service that has connected again names none of its resources, and still gets its order.
+	// After a reconnect, the service does not register its resources again. It must still get its phase-two request.
 	s.run(work{Try: "a hat"})
 	s.next("try", nil)
 	s.next("worked", func() {

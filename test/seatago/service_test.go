@@ -21,13 +21,12 @@ import (
 	"github.com/seata/seata-go/pkg/tm"
 )
 
-// Variables that make this program a service of seata-go instead of the tests. It is a
-// process of its own because a program can have one client of seata-go, which never ends
-// and has data races.
+// These environment variables make the test binary run a seata-go service instead of the tests. The service needs its
+// own process, because a program can have only one seata-go client, which never stops and has data races.
 const (
 	serviceVariable = "SEATAGO_SERVICE" // the file with seata-go's settings
 	dsnVariable     = "SEATAGO_DSN"
-	testVariable    = "SEATAGO_TEST" // the URL at which the test is told what happens
+	testVariable    = "SEATAGO_TEST" // the URL to which the service sends its events
 )
 
 func TestMain(m *testing.M) {
@@ -52,9 +51,9 @@ func TestMain(m *testing.M) {
 type work struct {
 	// Statements run under AT, each in a local transaction of its own.
 	Statements []string
-	// Try has the argument of a TCC action.
+	// Try is the argument of a TCC action.
 	Try string
-	// Fail has the transaction rolled back.
+	// Fail makes the transaction roll back.
 	Fail bool
 }
 
@@ -115,16 +114,15 @@ func (o *work) run(ctx context.Context, db *sql.DB, action *tcc.TCCServiceProxy)
 	return nil
 }
 
-// nameParser corrects the one fault that keeps AT of seata-go 1.2.0 from working at all: it
-// looks for the parser of undo records as "jackson", and has it as "json". No setting
-// changes that.
+// aliasUndoParser works around the one bug that keeps AT in seata-go 1.2.0 from working at all. It looks up the parser
+// of undo records as "jackson", but registers it as "json". No setting changes that.
 func nameParser() {
 	field := reflect.ValueOf(parser.GetCache()).Elem().FieldByName("serializerNameToParser")
 	parsers := *(*map[string]parser.UndoLogParser)(unsafe.Pointer(field.UnsafeAddr()))
 	parsers["jackson"] = parsers["json"]
 }
 
-// reserve is a TCC action that tells the test of its calls.
+// reserve is a TCC action that notifies the test of its calls.
 type reserve struct{}
 
 func (reserve) Prepare(_ context.Context, argument any) (bool, error) {

@@ -31,7 +31,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// accounts is their number. Even ones are on the first shard.
+// accounts is the number of accounts. Those with even ids are on the first shard.
 const accounts = 16
 
 // bank is a real Arana in front of two shards, each on a server of its own.
@@ -41,7 +41,7 @@ type bank struct {
 	db     *sql.DB
 	fence  *fence.Fence
 	shards [2]*sql.DB
-	// answerDelay is the time.Duration for which each answer of the second shard is held up.
+	// answerDelay is the time.Duration by which each reply of the second shard is delayed.
 	answerDelay atomic.Int64
 }
 
@@ -65,7 +65,7 @@ func startBank(t *testing.T) *bank {
 	return b
 }
 
-// delayAnswers returns the DSN of a relay in front of a server, which waits before it passes each answer on.
+// delayAnswers starts a relay that delays each reply of a database server, and returns the relay's DSN.
 func delayAnswers(t *testing.T, dsn string, delay *atomic.Int64) string {
 	cfg, err := mysql.ParseDSN(dsn)
 	require.NoError(t, err)
@@ -85,7 +85,7 @@ func delayAnswers(t *testing.T, dsn string, delay *atomic.Int64) string {
 		buffer := make([]byte, 64<<10)
 		for n, err := shard.Read(buffer); err == nil; n, err = shard.Read(buffer) {
 			time.Sleep(time.Duration(delay.Load()))
-			_, _ = proxy.Write(buffer[:n]) // if it fails, so does the copy
+			_, _ = proxy.Write(buffer[:n]) // if this write fails, io.Copy fails too
 		}
 	}
 	go func() {
@@ -96,7 +96,8 @@ func delayAnswers(t *testing.T, dsn string, delay *atomic.Int64) string {
 	return strings.Replace(dsn, cfg.Addr, listener.Addr().String(), 1)
 }
 
-// ask runs a query on the shard of an account. %s stands for the suffix of its tables.
+// queryShard runs a query directly on the shard of an account. %s in the query stands for the suffix of the shard's
+// tables.
 func (b *bank) ask(t *testing.T, account int, query string) (n int) {
 	query = strings.ReplaceAll(query, "%s", fmt.Sprintf("_%04d", account%2))
 	assert.NoError(t, b.shards[account%2].QueryRow(query).Scan(&n), query)
@@ -139,7 +140,8 @@ func (b *bank) testSetUps(t *testing.T) {
 	_, err = fence.NewSharded(t.Context(), b.shards[0], "", "account")
 	require.ErrorContains(t, err, "ask Arana")
 
-	// A barrier takes the XID from a request, and Arana writes each text anew for the shard.
+	// A barrier takes the XID from a request, so it may contain any character. Arana quotes each string again for the
+	// shard.
 	for _, xid := range []string{`a'b`, `a\`, `a\'b`, `a;b?`, `订单`} {
 		branch := newBranch()
 		branch.XID = xid
@@ -148,7 +150,8 @@ func (b *bank) testSetUps(t *testing.T) {
 	}
 }
 
-// The test of the connection must run on the shard of the key, and leave the snapshot to the business function.
+// The fence's connection check must run on the key's shard, and must not start the snapshot before the business
+// function does.
 func (b *bank) testOneShardOnly(t *testing.T) {
 	execute(t, b.shards[0], "RENAME TABLE tcc_fence_log_0000 TO hidden")
 	defer execute(t, b.shards[0], "RENAME TABLE hidden TO tcc_fence_log_0000")
@@ -163,8 +166,8 @@ func (b *bank) testOneShardOnly(t *testing.T) {
 	require.NoError(t, runPhase(t.Context(), b.fence, branch, 'x', 1, succeed))
 }
 
-// Arana does not read the answer to a ROLLBACK. If that is still under way when the connection is used again, each
-// statement gets the answer of the one before it.
+// Arana does not read the reply to a ROLLBACK. If that reply is still in flight when the connection is reused, each
+// statement gets the reply of the previous statement.
 func (b *bank) testAnswersAfterRollbacks(t *testing.T) {
 	defer b.answerDelay.Store(0)
 	// afterRollbacks restarts Arana, and rolls back on all 8 connections of its pool.
@@ -192,7 +195,7 @@ func (b *bank) testAnswersAfterRollbacks(t *testing.T) {
 	tx, err := b.db.Begin()
 	require.NoError(t, err)
 	require.ErrorContains(t, add(t.Context(), tx, 1, 1), "wrong answer", "without this fault, the fence need not test the connection")
-	_ = tx.Rollback() // it may meet the unread answer
+	_ = tx.Rollback() // it may get the unread reply
 
 	afterRollbacks()
 	err = b.fence.Shard(1).Try(t.Context(), branch, func(tx *sql.Tx) error {
@@ -207,7 +210,7 @@ func (b *bank) testAnswersAfterRollbacks(t *testing.T) {
 	require.Equal(t, before, b.balance(t, 1))
 }
 
-// The try and the cancel of a branch run at once, twice each.
+// The try and the cancel of a branch run concurrently, twice each.
 func (b *bank) testRacingPhases(t *testing.T) {
 	var running sync.WaitGroup
 	for account := range accounts {
@@ -303,7 +306,7 @@ func (b *bank) testKillsUnderLoad(t *testing.T) {
 		rounds, confirmed(), b.ask(t, 1, "SELECT COUNT(*) FROM tcc_fence_log%s WHERE status > 2"))
 }
 
-// testCleaning deletes more records than one statement does.
+// testCleaning makes Clean delete more records than fit into one statement.
 func (b *bank) testCleaning(t *testing.T) {
 	for i := range 450 {
 		require.NoError(t, runPhase(t.Context(), b.fence, newBranch(), 'x', i%2, succeed))
@@ -317,7 +320,8 @@ func (b *bank) testCleaning(t *testing.T) {
 	}
 }
 
-// serviceVariable makes the test program run the service. It has the coordinator, the DSN, and "transfer" or "recover".
+// serviceVariable makes the test binary run the service. Its value holds the coordinator's address, the DSN, and
+// "transfer" or "recover".
 const serviceVariable = "QIAO_TEST_BANK_SERVICE"
 
 func startService(t *testing.T, coordinator, dsn, job string) (kill func()) {
@@ -356,7 +360,7 @@ func runService(ctx context.Context, coordinator, dsn string, transfers bool) er
 	if err != nil {
 		return err
 	}
-	// step adds an amount, and then fails at times, which makes Arana roll back.
+	// step returns a phase that adds an amount, and then sometimes fails, which makes Arana roll back.
 	step := func(amount int) func(context.Context, *sql.Tx, int) error {
 		return func(ctx context.Context, tx *sql.Tx, account int) (err error) {
 			if amount != 0 {
@@ -387,7 +391,7 @@ func runService(ctx context.Context, coordinator, dsn string, transfers bool) er
 	for i := 0; transfers && i < 8; i++ {
 		go func() {
 			for {
-				_ = c.TM().Run(ctx, tm.Options{Name: "transfer", Timeout: 10 * time.Second}, transfer) // the books tell
+				_ = c.TM().Run(ctx, tm.Options{Name: "transfer", Timeout: 10 * time.Second}, transfer) // the test checks the balances instead
 			}
 		}()
 	}

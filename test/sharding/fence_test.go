@@ -39,7 +39,7 @@ func withParameter(dsn, parameter string) string {
 
 var lastBranch atomic.Int64
 
-// newBranch has an id that a float64 cannot hold, as real ones do.
+// newBranch returns a branch whose id is too large for a float64, like real branch ids.
 func newBranch() rm.Branch {
 	return rm.Branch{XID: "127.0.0.1:8091:1", ID: 1<<62 + lastBranch.Add(1), ResourceID: "test"}
 }
@@ -70,8 +70,8 @@ func runPhase(ctx context.Context, f *fence.Fence, b rm.Branch, letter rune, acc
 
 func succeed() error { return nil }
 
-// testSequences plays repeated, reordered and failing phases on both shards. A phase in capitals fails after its
-// change. balanceOf must read from the shard itself.
+// testSequences runs repeated, reordered and failing phases on both shards. A capital letter means that the phase fails
+// after its change. balanceOf must read directly from the shard.
 func testSequences(t *testing.T, f *fence.Fence, balanceOf func(account int) int) {
 	suspended := fence.ErrSuspended
 	contradiction := fence.ErrContradiction
@@ -116,7 +116,7 @@ func placementQueries(table, column, expression string, groups ...string) map[st
 	}
 }
 
-// standInForArana returns MariaDB with the answers of an Arana on which the fence is sharded like the accounts.
+// standInForArana returns a MariaDB server that replies like an Arana whose fence table is sharded like the accounts.
 func standInForArana(t *testing.T) server {
 	s := server{driver: "mysql", dsn: withParameter(testenv.MariaDB(t), interpolated)}
 	createTables(t, s, "account", 0)
@@ -229,7 +229,7 @@ func TestShardedFenceRefusesOtherPlacements(t *testing.T) {
 	require.ErrorContains(t, err, interpolated)
 }
 
-// staleAnswers gives the next queries with arguments the answer of another query, as Arana does after a rollback.
+// staleAnswers makes the next queries with arguments return another query's result, as Arana does after a rollback.
 type staleAnswers struct {
 	server
 	left *int

@@ -14,7 +14,7 @@ import (
 
 var neighbours = flag.Bool("neighbours", false, "also test with the real proxies (make neighbours)")
 
-// These variables hand programs to the run in a namespace.
+// These environment variables pass programs to the test run inside a namespace.
 const proxyVariable, sampleVariable = "QIAO_TEST_PROXY", "QIAO_TEST_SAMPLE"
 
 func createShards(t *testing.T, driver, first, second string) {
@@ -43,7 +43,7 @@ func TestArana(t *testing.T) {
 		require.NoError(t, err, "%s", out)
 		expectRefusals(t, s, arana)
 		db := open(t, s)
-		for range 50 { // no connection of Arana's pool is left with settings that it cannot reset
+		for range 50 { // no connection in Arana's pool may be left with settings that Arana cannot reset
 			require.Equal(t, []int{70, 130}, []int{balance(t.Context(), t, db, 0), balance(t.Context(), t, db, 1)})
 		}
 		var total float64
@@ -59,7 +59,8 @@ func TestArana(t *testing.T) {
 		expectRefusals(t, s, arana)
 		expectWarnings(t, s, arana)
 
-		// One group commits atomically, but AT lacks other things. Reconsider its refusal when these fail.
+		// A single shard group commits atomically, but lacks other features that AT needs. If these checks fail,
+		// reconsider whether AT must refuse it.
 		tx, err := open(t, s).Begin()
 		require.NoError(t, err)
 		defer tx.Rollback()
@@ -82,7 +83,7 @@ func TestShardingSphereProxy(t *testing.T) {
 		testenv.NeedJava(t)
 		classpath, err := testenv.MavenClasspath([]byte(proxyPOM))
 		require.NoError(t, err)
-		testenv.MySQL(t) // installs it
+		testenv.MySQL(t) // installs MySQL
 		testenv.RunInNamespace(t, proxyVariable+"="+classpath)
 		return
 	}

@@ -17,7 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// startArana runs the sample's configuration in front of two shards, or with both tables in the only one.
+// startArana runs Arana with the sample's configuration in front of two shards. With only one shard, both tables are
+// placed in it.
 func startArana(t *testing.T, program string, shards ...string) (arana *testenv.Server, dsn string) {
 	config, err := os.ReadFile("../../samples/shards/arana.yaml")
 	require.NoError(t, err)
@@ -39,7 +40,8 @@ func startArana(t *testing.T, program string, shards ...string) (arana *testenv.
 	return testenv.Arana(t, program, strings.NewReplacer(edits...).Replace(string(config)+swappedTable), dsn), dsn
 }
 
-// swappedTable ends the sample's configuration with a table whose rows are on the other shard than equal keys of account.
+// swappedTable is appended to the sample's configuration. It defines a table that stores each key on the opposite shard
+// from the table account.
 const swappedTable = `                - name: bank.swapped
                   db_rules: [{columns: [{name: id}], expr: "($0 + 1) % 2"}]
                   tbl_rules: [{columns: [{name: id}], expr: "($0 + 1) % 2"}]
@@ -78,7 +80,7 @@ func startShardingSphere(t *testing.T, classpath, driver string, shards ...strin
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "server.yaml"), []byte(proxyUsers), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "config-bank.yaml"), []byte(config), 0o600))
-	t.Chdir(dir) // for its logs
+	t.Chdir(dir) // the proxy writes its logs to the working directory
 	testenv.StartJava(t, classpath, "started successfully", nil, "org.apache.shardingsphere.proxy.Bootstrap", "3307", dir)
 	if driver == "pgx" {
 		return "postgres://bank:secret@127.0.0.1:3307/bank?sslmode=disable"

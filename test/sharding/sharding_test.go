@@ -37,7 +37,8 @@ const (
 
 var errDeclined = errors.New("declined")
 
-// server is a connector. It stands in for a proxy by replacing queries with ones that give the proxy's answers.
+// server is a driver.Connector that fakes a proxy. It replaces some queries with queries that return the proxy's
+// results.
 type server struct {
 	driver, dsn string
 	replace     map[string]string
@@ -108,7 +109,7 @@ func balance(ctx context.Context, t *testing.T, db *sql.DB, account int) (n int)
 	return n
 }
 
-// expectRefusals checks that AT refuses a proxy, and that XA does unless it may work.
+// expectRefusals checks that AT refuses a proxy, and that XA refuses it too unless XA may work through it.
 func expectRefusals(t *testing.T, s server, proxy string) {
 	ctx := t.Context()
 	refusal := proxy + ".*docs/sharding.md"

@@ -21,7 +21,7 @@ import (
 
 const unsafeWarning = "preset 2 refuses it"
 
-// openAT opens a server under a preset, and returns what it has logged.
+// openAT opens a server in AT mode under a preset. It also returns the data source's log.
 func openAT(t *testing.T, s server, preset int) (_ *client.Client, _ *sql.DB, logged string, _ error) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "bank", Preset: preset})
 	require.NoError(t, err)
@@ -42,7 +42,8 @@ func openAT(t *testing.T, s server, preset int) (_ *client.Client, _ *sql.DB, lo
 	return c, open(t, connector), log.String(), nil
 }
 
-// expectUnsafe checks that preset 2 refuses a server for a reason, and that earlier programs get that as a warning.
+// expectUnsafe checks that preset 2 refuses a server for the given reason, and that earlier presets log that reason as
+// a warning.
 func expectUnsafe(t *testing.T, s server, reason string) {
 	_, _, _, err := openAT(t, s, 2)
 	require.ErrorContains(t, err, reason)
@@ -123,7 +124,7 @@ func TestVitess(t *testing.T) {
 		if !*neighbours {
 			testenv.LeftTo(t, "make neighbours")
 		}
-		testenv.MySQL(t) // installs it
+		testenv.MySQL(t) // installs MySQL
 		testenv.RunInNamespace(t, proxyVariable+"="+testenv.VitessProgram(t))
 		return
 	}

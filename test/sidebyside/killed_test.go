@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 )
 
-// oursKilled: what this coordinator leaves when it is killed Java finishes.
+// oursKilled checks that Java finishes the transactions that our coordinator leaves when it is killed.
 func (w *world) oursKilled(java, ours *side) {
 	w.run("ours is killed", func() {
 		w.killed(ours, java, w.ours.Kill)
@@ -19,13 +19,14 @@ func (w *world) oursKilled(java, ours *side) {
 	})
 }
 
-// javaKilled: what a killed Java coordinator leaves is finished here. It stays away.
+// javaKilled checks that our coordinator finishes the transactions that a killed Java coordinator leaves. It does not
+// restart Java.
 func (w *world) javaKilled(java, ours *side) {
 	w.run("Java is killed", func() { w.killed(java, ours, w.java.Kill) })
 }
 
-// reached waits until the client has found its coordinator again: one that once looked
-// in vain looks again after 10 s, and has no service until then.
+// awaitReconnected waits until the client has reconnected to its coordinator. After a failed attempt, the client tries
+// again only after 10 s, and cannot work until then.
 func (w *world) reached(s *side) {
 	w.t.Helper()
 	var x string
@@ -39,7 +40,7 @@ func (w *world) reached(s *side) {
 	w.settled(x)
 }
 
-// killed kills the coordinator of dying in the middle of transactions.
+// killed kills the coordinator of the side dying while transactions are open, and finishes them on the other side.
 func (w *world) killed(dying, other *side, kill func()) {
 	var before []int64
 	for account := range 6 {
@@ -64,8 +65,8 @@ func (w *world) killed(dying, other *side, kill func()) {
 	require.Equal(w.t, "Committed", other.decide(toCommit, "commit"))
 	require.Equal(w.t, "Rollbacked", other.decide(tried, "rollback"))
 	require.Contains(w.t, []string{"Committed", "Committing"}, other.decide(confirmed, "commit"))
-	// Rows are restored when no undo log is being deleted: the Java client's worker for
-	// that can win a deadlock against them, and the answer is RollbackRetrying then.
+	// Roll back only after the undo records of the commits are deleted. The Java client's deletion worker can win a
+	// deadlock against a rollback, whose reply would then be RollbackRetrying.
 	for _, x := range []string{toCommit, late, decided, confirmed} {
 		w.settled(x)
 	}

@@ -22,8 +22,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// load is an application in Go on both coordinators that makes transfers, several at
-// a time, and remembers what it was told of each.
+// load is a Go application that makes concurrent transfers through both coordinators, and records the reported outcome
+// of each.
 type load struct {
 	w      *world
 	app    *client.Client
@@ -32,19 +32,19 @@ type load struct {
 	number atomic.Int64
 
 	stop    chan struct{}
-	paused  sync.RWMutex // held for reading by a transfer under way
+	paused  sync.RWMutex // each running transfer holds a read lock
 	workers sync.WaitGroup
 
 	mu sync.Mutex
-	// told is what the application was told of each transfer.
+	// reported holds the outcome that the application got for each transfer.
 	told map[int64]outcome
-	// phases are the orders that the TCC action got for each.
+	// phases holds the phase-two requests that the TCC action got for each transfer.
 	phases map[int64]map[string]bool
-	// reasons counts why transfers failed, without the numbers in them.
+	// reasons counts failed transfers by their error text, with the numbers removed.
 	reasons map[string]int
 }
 
-// transfer is what an action holds.
+// transfer is the argument of the TCC action.
 type transfer struct{ ID int64 }
 
 type outcome uint8
@@ -60,7 +60,7 @@ var numbers = regexp.MustCompile("[0-9]+")
 // errWanted ends a transfer that is to be rolled back.
 var errWanted = errors.New("the transfer is to be rolled back")
 
-// workersOfLoad make transfers at the same time.
+// workersOfLoad is the number of concurrent transfers.
 const workersOfLoad = 8
 
 func (w *world) startLoad() *load {
@@ -128,8 +128,8 @@ func (l *load) work() {
 	}
 }
 
-// transfer moves money between two accounts, in a branch each, and writes it down.
-// One in four is to be rolled back, and one in forty left to its time-out.
+// transfer moves money between two accounts, with one branch for each, and records it in the ledger. One in four
+// transfers is rolled back, and one in forty is left to time out.
 func (l *load) transfer(id int64) outcome {
 	payer := 100 + rand.IntN(100)
 	payee := 100 + rand.IntN(100)
@@ -179,10 +179,10 @@ func (l *load) transfer(id int64) outcome {
 	case errors.Is(err, tm.ErrOutcomeUnknown):
 		return unknown
 	}
-	return rolledBack // or it will be
+	return rolledBack // the rollback may still be in progress
 }
 
-// goesOn waits for so many more transfers that are committed.
+// awaitCommits waits until the given number of further transfers have committed.
 func (l *load) goesOn(more int) {
 	l.w.t.Helper()
 	before := l.count(committed)
@@ -209,8 +209,8 @@ func (l *load) end() {
 	l.workers.Wait()
 }
 
-// drained waits until no transaction is open and no branch is left: the point at
-// which a fleet may change from one coordinator to the other without a loss.
+// awaitDrained waits until no transaction is open and no branch is left. At that point, a fleet can switch coordinators
+// without any loss.
 func (w *world) drained() {
 	w.t.Helper()
 	require.Eventually(w.t, func() bool {
@@ -219,8 +219,8 @@ func (w *world) drained() {
 	}, 2*patience, 100*time.Millisecond, "the coordinators do not drain")
 }
 
-// check ends the load and holds the books against what the application was told:
-// every transfer is there whole or not at all.
+// check stops the load, and compares the data with the outcomes that the application got. Every transfer must be
+// applied completely or not at all.
 func (l *load) check() {
 	w := l.w
 	w.t.Helper()

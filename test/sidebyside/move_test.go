@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// arrive has the fleet move in the ways that docs/moving.md tells of: from our coordinator,
-// which is alone, to Java's, and from that, without an interruption, to both.
+// arrive moves the fleet in the ways that docs/moving.md describes: first from our coordinator alone to Java's, and
+// then to both without an interruption.
 func (w *world) arrive() {
 	w.drainThenMove("Java", w.ours.Stop, w.java.Restart)
 	w.rolling("ours joins Java", w.ours.Restart)
 }
 
-// drainThenMove moves from one coordinator, which is alone, to the other with nothing
-// under way: every transfer that was begun ends as the application was told.
+// drainThenMove waits until no transaction is open, and then replaces the only running coordinator with the other.
+// Every transfer must end with the outcome that the application got.
 func (w *world) drainThenMove(to string, end, begin func()) {
 	w.run("drain, then move to "+to, func() {
 		l := w.startLoad()
@@ -33,7 +33,7 @@ func (w *world) drainThenMove(to string, end, begin func()) {
 	})
 }
 
-// rolling has a coordinator come or go while the fleet works.
+// rolling starts or stops a coordinator while the fleet is working.
 func (w *world) rolling(name string, change func()) {
 	w.run("rolling: "+name, func() {
 		l := w.startLoad()
@@ -44,7 +44,7 @@ func (w *world) rolling(name string, change func()) {
 	})
 }
 
-// everyMove is the long form. Java's coordinator is away at first, and in the end.
+// everyMove runs the moves for -long. Java's coordinator is stopped at the start and at the end.
 func (w *world) everyMove(howLong time.Duration) {
 	w.rolling("Java joins ours", w.java.Restart)
 	w.rolling("ours leaves", w.ours.Stop)
@@ -53,7 +53,8 @@ func (w *world) everyMove(howLong time.Duration) {
 	w.rolling("Java leaves", w.java.Stop)
 }
 
-// restless adds Java's coordinator and moves to and fro, with kill -9 as often as with SIGTERM.
+// moveRepeatedly starts Java's coordinator, and then keeps stopping and restarting either coordinator, with kill -9 as
+// often as with SIGTERM.
 func (w *world) restless(howLong time.Duration) {
 	w.run("to and fro", func() {
 		w.java.Restart()

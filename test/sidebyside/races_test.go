@@ -14,20 +14,20 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// hold begins a SQL transaction in the store that statements of the Java coordinator
-// have to wait for.
+// hold runs a statement in an open SQL transaction in the store, so that the Java coordinator's statements have to wait
+// for its locks.
 func (w *world) hold(statement string, args ...any) *sql.Tx {
 	w.t.Helper()
-	// So it locks what it changes, and no gap beside it where others would wait.
+	// READ COMMITTED locks only the changed rows. Gap locks would block other statements too.
 	tx, err := w.store.BeginTx(w.t.Context(), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 	require.NoError(w.t, err)
-	w.t.Cleanup(func() { _ = tx.Rollback() }) // after the test's own it does nothing
+	w.t.Cleanup(func() { _ = tx.Rollback() }) // does nothing if the test has already rolled back
 	_, err = tx.ExecContext(w.t.Context(), placeholders(w.store, statement), args...)
 	require.NoError(w.t, err)
 	return tx
 }
 
-// waiting waits until so many SQL transactions wait for a row lock in the store.
+// awaitLockWaits waits until n SQL transactions wait for a row lock in the store.
 func (w *world) waiting(n int) {
 	w.t.Helper()
 	require.Eventually(w.t, func() bool {
@@ -36,9 +36,9 @@ func (w *world) waiting(n int) {
 	}, patience, 10*time.Millisecond, "nobody waits")
 }
 
-// lateBranch: Java looks at a transaction, finds it open, and registers a branch
-// after this coordinator has ended the transaction. The branch is rolled back like
-// the others; Java alone, in such a place, leaves it and its locks for ever.
+// lateBranch provokes a race: Java finds a transaction open, and registers a branch after our coordinator has ended the
+// transaction. The late branch must be rolled back like the others. With only Java coordinators, the branch and its
+// locks would stay forever.
 func (w *world) lateBranch(java, ours *side) {
 	w.run("a branch that Java registers after the end", func() {
 		before := w.money(6)
@@ -60,19 +60,20 @@ func (w *world) lateBranch(java, ours *side) {
 	})
 }
 
-// resource is the resource id of the books: their URL without its parameters.
+// resource returns the resource id of the application's database: its URL without the parameters.
 func (w *world) resource() string {
 	url, _, _ := strings.Cut(w.booksURL, "?")
 	return url
 }
 
-// overtaken: Java's commit looks at a transaction, finds it in time, and writes its
-// decision seconds after this coordinator has timed the transaction out. That is a
-// race of Java's own, with the time-outs of a second Java coordinator as with ours:
-// the client is told that the transaction is committed. Here the decision stands that
-// was first, and nothing can take back what the client was told. On a busy machine Java may be
-// first after all; or it gives its own orders before this coordinator reads that its decision was
-// overwritten, and may even have removed the transaction by then. Then half of the transaction stays, and the log names it for an operator.
+// overtaken provokes a race: Java's commit finds that a transaction has not timed out, and writes its decision seconds
+// after our coordinator has timed it out. The race is Java's own, and also happens with a second Java coordinator. The
+// client is told that the transaction has committed, which cannot be taken back. But our coordinator keeps the first
+// decision, the rollback.
+//
+// On a busy machine, Java may decide first after all. Java may also send its phase-two requests, and even delete the
+// transaction, before our coordinator notices that its decision was overwritten. Half of the transaction then stays
+// applied, and the log reports it for an operator.
 func (w *world) overtaken(java, ours *side) {
 	w.run("a commit of Java's that the time-out overtakes", func() {
 		before, other := w.money(7), w.money(8)
@@ -83,9 +84,9 @@ func (w *world) overtaken(java, ours *side) {
 		committed := meanwhile(func() javapeer.Answer { return java.service.Do(javapeer.Command{"op": "commit", "xid": x}) })
 		w.waiting(1)
 		for _, over := range []string{"UPDATE global_table SET begin_time=1 WHERE xid=?", "UPDATE qiao_global SET due_at=1 WHERE xid=?"} {
-			w.exec(w.store, placeholders(w.store, over), x) // its time
+			w.exec(w.store, placeholders(w.store, over), x) // makes the transaction time out
 		}
-		w.waiting(2) // with the decision to roll back
+		w.waiting(2) // our coordinator now waits too, with its decision to roll back
 		require.NoError(w.t, tx.Rollback())
 		told := (<-committed).Status
 		w.settled(x)

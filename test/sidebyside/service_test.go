@@ -25,14 +25,12 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// service is a process of the application shop that a test commands: a javapeer.Peer, or a
-// goService.
+// service is a process of the application "shop" that runs a test's commands. It is a javapeer.Peer or a goService.
 type service interface {
 	Do(javapeer.Command) javapeer.Answer
 }
 
-// goService carries out the commands of a javapeer.Peer on the SDK, without a JVM. It is its
-// own TCC action.
+// goService runs the commands of a javapeer.Peer with the Go SDK, without a JVM. It also implements the TCC action.
 type goService struct {
 	w       *world
 	address string
@@ -40,7 +38,7 @@ type goService struct {
 	db      *sql.DB
 
 	mu    sync.Mutex
-	calls []string // of the action, as "confirm 42"
+	calls []string // the calls of the action, such as "confirm 42"
 }
 
 // startGo starts a service in Go that knows one coordinator.
@@ -92,7 +90,7 @@ func (s *goService) Do(c javapeer.Command) (a javapeer.Answer) {
 		err = fmt.Errorf("unknown command %v", c)
 	}
 	if errors.Is(err, rm.ErrLockConflict) {
-		err = fmt.Errorf("LockConflict: %w", err) // as Java's exception is called
+		err = fmt.Errorf("LockConflict: %w", err) // matches the name of Java's exception
 	}
 	if err != nil {
 		a.Error = err.Error()
@@ -100,7 +98,8 @@ func (s *goService) Do(c javapeer.Command) (a javapeer.Answer) {
 	return a
 }
 
-// ask makes a request that any process may make of any transaction, on a connection of its own.
+// call sends a request on a new connection, and returns the reply. It is for requests that any process may send about
+// any transaction.
 func (s *goService) ask(request protocol.Message) (protocol.Message, error) {
 	conn, err := net.Dial("tcp", s.address)
 	if err != nil {
@@ -145,7 +144,7 @@ func (s *goService) decide(request protocol.Message) (status string, err error) 
 func (s *goService) try(ctx context.Context, x string) (branch int64, err error) {
 	branch, err = s.app.RM().RegisterBranch(ctx, rm.Registration{
 		XID: x, Type: protocol.TypeTCC, ResourceID: action, RequestKey: rand.Text(),
-		ApplicationData: `{"actionContext":{"actionName":"` + action + `","useTCCFence":false}}`, // the order may go to Java
+		ApplicationData: `{"actionContext":{"actionName":"` + action + `","useTCCFence":false}}`, // phase two may go to Java
 	})
 	s.called("try", branch)
 	return branch, err
@@ -194,9 +193,8 @@ var javaClient = sync.OnceValues(func() (string, error) {
 	return javapeer.Compile("../javaclient/peer", "../javaclient/peer/src/main/java")
 })
 
-// side is one coordinator with a service that knows only this one. Both services are processes
-// of one application with the same resources: either coordinator can give its orders to its own
-// one.
+// side is one coordinator, with a service that knows only that coordinator. The services of both sides belong to the
+// same application and have the same resources, so each coordinator can send any phase-two request to its own service.
 type side struct {
 	w       *world
 	name    string
@@ -209,7 +207,7 @@ const (
 	action      = "hold"
 )
 
-// must gives a command that has to succeed.
+// must runs a command that has to succeed.
 func (s *side) must(c javapeer.Command) javapeer.Answer {
 	s.w.t.Helper()
 	a := s.service.Do(c)
@@ -221,7 +219,7 @@ func (s *side) begin() string {
 	return s.must(javapeer.Command{"op": "begin", "name": "side by side", "timeout": ample.Milliseconds()}).XID
 }
 
-// add changes a row in a branch that it registers with its coordinator.
+// add changes a row in a branch, which is registered with this side's coordinator.
 func (s *side) add(x string, account, amount int) javapeer.Answer {
 	return s.change(x, fmt.Sprintf("UPDATE account SET money = money + %d WHERE id = %d", amount, account))
 }
@@ -230,20 +228,20 @@ func (s *side) change(x, statement string) javapeer.Answer {
 	return s.service.Do(javapeer.Command{"op": "sql", "xid": x, "datasource": source, "statements": []string{statement}})
 }
 
-// try registers a branch of the TCC action with its coordinator.
+// try registers a branch of the TCC action with this side's coordinator.
 func (s *side) try(x string) int64 {
 	return s.must(javapeer.Command{"op": "try", "xid": x, "name": action}).Branch
 }
 
-// decide asks its coordinator for commit or rollback.
+// decide asks this side's coordinator to commit or roll back, and returns the resulting status.
 func (s *side) decide(x, decision string) string {
 	return s.must(javapeer.Command{"op": decision, "xid": x}).Status
 }
 
 func (s *side) events() []string { return s.must(javapeer.Command{"op": "events"}).Events }
 
-// meanwhile has a service do something that waits for what the test does next. The channel has
-// its answer.
+// inBackground runs a service command that blocks until the test's next step. The channel receives the command's
+// result.
 func meanwhile(do func() javapeer.Answer) <-chan javapeer.Answer {
 	done := make(chan javapeer.Answer, 1)
 	go func() {

@@ -28,9 +28,9 @@ type contender struct {
 	store        *os.Process
 }
 
-// BenchmarkStores puts the same load on a Java coordinator and on ours, in turn, each
-// on tables or keys of its own in the same server. That server syncs as it does by
-// default: the databases each commit, Redis each second.
+// BenchmarkStores puts the same load on a Java coordinator and on ours, in turn. Each has its own tables or keys in the
+// same server. The server syncs to disk as it does by default: the SQL databases at each commit, and Redis every
+// second.
 //
 //	go test ./test/sidebyside -run '^$' -bench Stores -benchtime 1x -timeout 1h
 func BenchmarkStores(b *testing.B) {
@@ -62,11 +62,11 @@ func startOnPostgreSQL(b *testing.B) []contender {
 	return startOnDatabase(b, server.Process(), dsn, strings.Replace(dsn, "/postgres", "/java", 1))
 }
 
-// startOnDatabase starts both on a server of databases, Java on one that it makes.
+// startOnDatabase starts both coordinators on one database server. It creates a separate database for Java.
 func startOnDatabase(b *testing.B, server *os.Process, dsn, javas string) []contender {
 	_, err := openDB(b, dsn).ExecContext(b.Context(), "CREATE DATABASE java")
 	require.NoError(b, err)
-	testenv.Qiao(b, testenv.StoreFlags(b, javas)...).Stop() // makes the tables
+	testenv.Qiao(b, testenv.StoreFlags(b, javas)...).Stop() // creates the tables
 	ours := testenv.Qiao(b, testenv.StoreFlags(b, dsn)...)
 	java := testenv.JavaTC(b, testenv.JavaTCOptions{Database: javas, JVM: []string{"-Xmx1500m"}, Properties: map[string]string{
 		"seata.store.db.min-conn": "10", "seata.store.db.max-conn": "100",
@@ -92,7 +92,8 @@ func (c *contender) load(b *testing.B, callers int, d time.Duration) *bench.Repo
 	return report
 }
 
-// warmUp runs enough transactions for Java's optimizing compiler, and as many for ours, so that both stores are as used.
+// warmUp runs enough transactions for Java's optimizing compiler. Our coordinator gets the same number, so that both
+// stores have seen equal use.
 func (c *contender) warmUp(b *testing.B) {
 	const transactions = 50_000
 	for done := 0; done < transactions; {
@@ -100,8 +101,8 @@ func (c *contender) warmUp(b *testing.B) {
 	}
 }
 
-// measure reports the rate of answered commits, that of transactions whose phase two has
-// ended as well, and what a thousand cost the coordinator and its store.
+// measure reports the rate of acknowledged commits, and the rate of transactions that have also finished phase two. It
+// also reports the CPU time of the coordinator and of its store per thousand transactions.
 func (c *contender) measure(b *testing.B, callers int) {
 	coordinator := cpu(b, c.process)
 	store := cpu(b, c.store)
@@ -115,17 +116,17 @@ func (c *contender) measure(b *testing.B, callers int) {
 	b.ReportMetric((cpu(b, c.store)-store).Seconds()/per, "store-cpu-s/1000tx")
 }
 
-// cpu is the processor time that a process and its children have taken.
+// cpuTime returns the CPU time that a process and its children have used.
 func cpu(b *testing.B, p *os.Process) (taken time.Duration) {
 	all, err := filepath.Glob("/proc/[0-9]*/stat")
 	require.NoError(b, err)
 	for _, name := range all {
 		text, err := os.ReadFile(name)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
-		// After the name, which is in parentheses: state, parent, …; the twelfth and the next
-		// three are the times of the process and of children that have ended, in hundredths of a second.
+		// The fields after the name, which is in parentheses, begin with the state and the parent's id. Fields 12 to 15
+		// are the CPU times of the process and of its exited children, in hundredths of a second.
 		fields := strings.Fields(string(text[strings.LastIndexByte(string(text), ')')+1:]))
 		if pid := strconv.Itoa(p.Pid); fields[1] != pid && name != "/proc/"+pid+"/stat" {
 			continue

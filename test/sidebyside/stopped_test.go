@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// stop leaves a rollback that an operator of ours has stopped, because its undo record can be read
-// by nobody here. Java cannot read the status of a stopped transaction, so that is none that it finds.
+// stop leaves a transaction whose rollback an operator has stopped through our coordinator, because no service can read
+// its undo record. Java cannot read the status of a stopped transaction, so it must not find that status in the store.
 func (w *world) stop(java, ours *side) (x string) {
 	w.run("an operator stops a rollback", func() {
 		x = ours.begin()
@@ -31,7 +31,7 @@ func (w *world) isStopped(x string) {
 	require.EqualValues(w.t, 1, w.number(w.store, "SELECT COUNT(*) FROM lock_table WHERE xid=?", x))
 }
 
-// resume goes on with it, after both coordinators have done other work.
+// resume resumes the stopped rollback, after both coordinators have done other work.
 func (w *world) resume(x string) {
 	w.run("an operator resumes the rollback", func() {
 		w.isStopped(x)

@@ -14,12 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// TestSideBySide is one test, because a Java coordinator takes its time to start.
+// TestSideBySide is a single test with subtests, because a Java coordinator is slow to start.
 func TestSideBySide(t *testing.T) {
 	t.Parallel()
 	servers := testenv.MySQLServers()
 	if *long == 0 {
-		servers = servers[:1] // the SQL of both is tried by package sqldb
+		servers = servers[:1] // the package sqldb tests the SQL on both servers
 	}
 	for _, server := range servers {
 		t.Run(server.Name, func(t *testing.T) {
@@ -36,9 +36,9 @@ func TestSideBySide(t *testing.T) {
 	}
 }
 
-// TestSideBySideOnPostgreSQL: the same tables and statements, but for what Java's
-// drivers and this database make of them. The books stay in MariaDB: no coordinator
-// knows what a resource is. Here the applications find the coordinators in a registry.
+// TestSideBySideOnPostgreSQL uses the same tables and statements, and so tests how Java's drivers and PostgreSQL handle
+// them. The application's data stays in MariaDB, because the kind of resource does not matter to a coordinator. In this
+// test, the applications find the coordinators in a registry.
 func TestSideBySideOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, testenv.PostgreSQL(t), testenv.MariaDB(t), testenv.Etcd(t).Endpoint())
@@ -54,21 +54,22 @@ func TestSideBySideOnPostgreSQL(t *testing.T) {
 	}
 }
 
-// together starts a service on each coordinator and tries what both do while both live. Start
-// starts the one on Java's; that on ours is in Go.
+// together starts a service on each coordinator, and runs the tests in which both coordinators stay alive. start starts
+// the service on Java's coordinator. The service on ours is always in Go.
 func (w *world) together(start func(address string) service) (java, ours *side) {
 	java, ours = &side{w, "Java", start(w.java.Advertised())}, &side{w, "ours", w.startGo(w.ours.Address())}
 	w.everyWay(java, ours)
 	w.conflicts(java, ours)
 	w.longKeys(java, ours)
 	stopped := w.stop(java, ours)
-	w.timeOuts(java, ours) // for which Java looks through its table
+	w.timeOuts(java, ours) // makes Java scan its table while the stopped transaction is in it
 	w.resume(stopped)
 	w.lateBranch(java, ours)
 	return java, ours
 }
 
-// everyWay begins on one, registers on both, and decides on one.
+// everyWay tests each combination of the coordinator that begins a transaction, the coordinator that decides it, and
+// the decision. Branches are registered on both.
 func (w *world) everyWay(java, ours *side) {
 	for _, home := range []*side{java, ours} {
 		for _, decider := range []*side{java, ours} {
@@ -99,7 +100,8 @@ func (w *world) everyWay(java, ours *side) {
 	}
 }
 
-// called wants each branch to be told once, and nothing else.
+// checkPhaseTwoCalls checks that each branch got exactly one phase-two call of the given kind, and that there were no
+// other phase-two calls.
 func (w *world) called(events []string, what string, branches []int64) {
 	w.t.Helper()
 	var want []string
@@ -110,7 +112,7 @@ func (w *world) called(events []string, what string, branches []int64) {
 	require.ElementsMatch(w.t, want, events)
 }
 
-// conflicts: a row that is locked through one coordinator is locked on the other.
+// conflicts checks that a row that is locked through one coordinator is also locked for the other.
 func (w *world) conflicts(java, ours *side) {
 	for _, c := range []struct{ holder, other *side }{{java, ours}, {ours, java}} {
 		w.run("a row locked on "+c.holder.name, func() {
@@ -128,8 +130,8 @@ func (w *world) conflicts(java, ours *side) {
 	}
 }
 
-// longKeys: a Java coordinator takes row locks that are longer than the columns of its
-// own tables, where ours have room for them.
+// longKeys checks that a Java coordinator accepts lock keys that are too long for the columns of its own schema, if our
+// tables have room for them.
 func (w *world) longKeys(java, ours *side) {
 	w.run("a key of 300 characters", func() {
 		key := strings.Repeat("k", 300)
@@ -149,7 +151,7 @@ func (w *world) longKeys(java, ours *side) {
 	})
 }
 
-// timeOuts: what is out of time is rolled back once, whoever began it.
+// timeOuts checks that an expired transaction is rolled back exactly once, whichever coordinator began it.
 func (w *world) timeOuts(java, ours *side) {
 	w.run("out of time", func() {
 		before := w.money(4)

@@ -20,27 +20,26 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// world is a Java coordinator and one of this project on the same tables, and a
-// database whose rows take part in transactions.
+// world is the test fixture: a Java coordinator and a Qiao coordinator on the same tables, and an application database.
 type world struct {
 	t    *testing.T
 	java *testenv.JavaCoordinator
 	ours *testenv.Coordinator
-	// store has the tables of the coordinators, books the rows.
+	// store has the tables of the coordinators, and books has the application's data.
 	store, books       *sql.DB
 	booksDSN, booksURL string
-	// registry lists the coordinators; nil: applications have a list of their own.
+	// registry lists the coordinators. If it is nil, the applications use a fixed list.
 	registry *etcd.Registry
-	// loads is how many loads there were: each has numbers of its own.
+	// loads counts the loads so far, so that each load gets its own range of transfer ids.
 	loads int64
 }
 
-// javaHost is a loopback address that a Java coordinator does not refuse for itself.
+// javaHost is a loopback address that a Java coordinator accepts as its own address.
 const javaHost = "127.0.0.2"
 
-// newWorld starts our coordinator on the tables of one database, and makes the books in one of
-// MySQL's kind. Java's has its place beside ours; Restart starts it. With the endpoint of an
-// etcd both list themselves there.
+// newWorld starts our coordinator on the store storeDSN, and creates the application's tables in booksDSN, which must
+// be MySQL or MariaDB. Java's coordinator is only prepared, and w.java.Restart starts it. If endpoint is the address of
+// an etcd, both coordinators register there.
 func newWorld(t *testing.T, storeDSN, booksDSN, endpoint string) *world {
 	w := &world{t: t, store: openDB(t, storeDSN)}
 	flags := testenv.StoreFlags(t, storeDSN)
@@ -61,10 +60,10 @@ func newWorld(t *testing.T, storeDSN, booksDSN, endpoint string) *world {
 	return w
 }
 
-// isPostgreSQL tells the two forms of a DSN apart.
+// isPostgreSQL reports whether dsn is for PostgreSQL, as opposed to MySQL.
 func isPostgreSQL(dsn string) bool { return strings.HasPrefix(dsn, "postgres") }
 
-// run runs a part of the test; without it the others make no sense.
+// run runs a subtest, and stops the whole test if it fails, because later subtests depend on it.
 func (w *world) run(name string, part func()) {
 	outer := w.t
 	defer func() { w.t = outer }()
@@ -93,13 +92,13 @@ func openDB(t testing.TB, dsn string) (db *sql.DB) {
 	return db
 }
 
-// onPostgreSQL tells whether a handle is of PostgreSQL.
+// onPostgreSQL reports whether db is connected to PostgreSQL.
 func onPostgreSQL(db *sql.DB) bool {
 	_, yes := db.Driver().(*stdlib.Driver)
 	return yes
 }
 
-// placeholders writes the question marks of a statement as the database has them.
+// placeholders converts the ? placeholders of a statement to the database's syntax.
 func placeholders(db *sql.DB, statement string) string {
 	if !onPostgreSQL(db) {
 		return statement
@@ -110,7 +109,7 @@ func placeholders(db *sql.DB, statement string) string {
 	return statement
 }
 
-// accounts is how many accounts there are, each with firstBalance at the beginning.
+// accounts is the number of accounts. Each starts with firstBalance.
 const accounts, firstBalance = 200, 1000
 
 func (w *world) makeBooks(dsn string) {
@@ -133,15 +132,15 @@ func (w *world) exec(db *sql.DB, statement string, args ...any) {
 	require.NoError(w.t, err, statement)
 }
 
-// number is the result of a query for one.
+// queryInt returns the result of a query that selects one number.
 func (w *world) number(db *sql.DB, query string, args ...any) (n int64) {
 	w.t.Helper()
 	require.NoError(w.t, db.QueryRowContext(w.t.Context(), placeholders(db, query), args...).Scan(&n), query)
 	return n
 }
 
-// settled waits until nothing is left of the transaction but, with a Java
-// coordinator, its own row, which that keeps for two minutes.
+// awaitSettled waits until the transaction has no undo records, branches or locks. It ignores the transaction's own
+// row, which a Java coordinator keeps for two minutes.
 func (w *world) settled(x string) {
 	w.t.Helper()
 	require.Eventually(w.t, func() bool {
@@ -151,8 +150,8 @@ func (w *world) settled(x string) {
 	}, patience, 20*time.Millisecond, "%s does not settle", x)
 }
 
-// expire moves the deadline of an open transaction to this moment. A short time-out from the
-// beginning could pass on a busy machine before the test has registered its branches.
+// expire moves the deadline of an open transaction to now. If the transaction had begun with a short timeout instead,
+// it could expire on a busy machine before the test has registered its branches.
 func (w *world) expire(x string) {
 	w.t.Helper()
 	now := time.Now().UnixMilli()

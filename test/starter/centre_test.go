@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// centreSettings returns Seata's settings as a configuration centre has them. Seata's own example turns merging on, and
-// merged requests cannot carry Qiao's extensions.
+// centreSettings returns Seata's settings in the format of a configuration centre. merging matters because Seata's own
+// example turns it on, and merged requests cannot carry Qiao's extensions.
 func (m *market) centreSettings(merging bool) string {
 	return fmt.Sprintf(`service.vgroupMapping.default_tx_group=default
 service.default.grouplist=%s
@@ -26,7 +26,7 @@ transport.enableTmClientBatchSendRequest=true
 `, m.coordinator, merging)
 }
 
-// testExtensions checks features of a checked shop that need the head maps of its requests.
+// testExtensions checks the features of a checked shop that depend on the head maps of its requests.
 func (s *shop) testExtensions(t *testing.T) {
 	s.testBusinessKey(t)
 	assert.Regexp(t, "^"+commitRefused, s.order(t, fallBack(call("feign", s.address, take, decline))).Exception)

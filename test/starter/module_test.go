@@ -20,7 +20,7 @@ import (
 
 const module = "../../java"
 
-// Maven runs the formatter's check, Error Prone and the unit tests.
+// TestMavenVerifiesTheModule makes Maven run the format check, Error Prone and the unit tests.
 func TestMavenVerifiesTheModule(t *testing.T) {
 	testenv.NeedJava(t)
 	dir := t.TempDir()
@@ -34,7 +34,7 @@ func TestMavenVerifiesTheModule(t *testing.T) {
 	require.NoError(t, err, "%s\nin the directory java, mvn spotless:apply formats, and mvn verify shows warnings", out)
 }
 
-// vectors returns the lines of a file that the module's unit tests read too.
+// vectors returns the test vectors in a file that the Java module's unit tests also read.
 func vectors(t *testing.T, name string) (lines [][]string) {
 	text, err := os.ReadFile(module + "/src/test/resources/" + name)
 	require.NoError(t, err)
@@ -49,7 +49,7 @@ func vectors(t *testing.T, name string) (lines [][]string) {
 
 func TestGoSpeaksTheTextsOfTheStarter(t *testing.T) {
 	for _, v := range vectors(t, "receipts.csv") {
-		const overrun = 40 // which Within takes off the room
+		const overrun = 40 // Within subtracts this from the room that it is given
 		room, err := strconv.Atoi(v[1])
 		require.NoError(t, err)
 		text := ""

@@ -63,7 +63,8 @@ func TestWarningsAtStartUp(t *testing.T) {
 	}
 }
 
-// testStartUpLine checks that one line names the data sources with a queue, and that no other data source has a warning.
+// testStartUpLine checks that one log line names the data sources that have a lock queue, and that only a data source
+// without a queue gets a warning.
 func (s *shop) testStartUpLine(t *testing.T) {
 	lines := s.logLines(startUpLine)
 	require.Len(t, lines, 1)
@@ -85,7 +86,7 @@ func (s *shop) testStartUpLine(t *testing.T) {
 func (s *shop) testQueues(t *testing.T) {
 	for name := range s.databases {
 		t.Run(name, func(t *testing.T) {
-			if name == "unpooled" { // it has no queue, but works as without the starter
+			if name == "unpooled" { // this data source has no queue, and must work as it does without the starter
 				assert.Empty(t, s.order(t, takeFrom(name)).Exception)
 				s.expectTakenFrom(t, name, 1)
 				return
@@ -98,9 +99,10 @@ func (s *shop) testQueues(t *testing.T) {
 	}
 }
 
-// expectQueue checks that an order waits at the coordinator for its turn at the row of a database, and then commits.
+// expectQueue checks that an order waits in the coordinator's lock queue for the row of the named database, and then
+// commits.
 func (s *shop) expectQueue(t *testing.T, name string, place func() order) {
-	require.Empty(t, place().Exception) // a first request can take longer than a turn lasts
+	require.Empty(t, place().Exception) // warm-up: a first request can take longer than a reservation lasts
 	holder, release := s.reserve(t, name)
 	done := make(chan order, 1)
 	go func() { done <- place() }()
@@ -113,7 +115,7 @@ func (s *shop) expectQueue(t *testing.T, name string, place func() order) {
 	assert.Equal(t, []string{waiter.XID, holder, s.databases[name].resourceID}, []string{waits[0].XID, waits[0].For, waits[0].Resource})
 }
 
-// awaitWaits returns the coordinator's queue when that is not empty, or when an order is done.
+// awaitWaits returns the waiters in the coordinator's lock queue, as soon as there are any or the order is done.
 func (s *shop) awaitWaits(t *testing.T, done chan order) (waits []operator.Wait) {
 	assert.Eventually(t, func() bool {
 		page, err := s.operator.Waits(t.Context())
@@ -124,8 +126,8 @@ func (s *shop) awaitWaits(t *testing.T, done chan order) (waits []operator.Wait)
 	return waits
 }
 
-// testRush checks the books after more callers than the pool has connections have taken from one row. A third of their
-// orders roll back. On a slow machine some others may wait too long and fail.
+// testRush makes more callers than the pool has connections take items from one row, and then checks the stock. A third
+// of the orders roll back. On a slow machine, other orders may wait too long and fail.
 func (s *shop) testRush(t *testing.T) {
 	const callers = 12
 	var committed atomic.Int64
@@ -156,7 +158,7 @@ func (s *shop) testBusinessKey(t *testing.T) {
 	}
 }
 
-// testGoInitiator has Go call the shop twice, and ignore that the second call has sold out.
+// testGoInitiator makes Go call the shop twice, and ignore that the second call found the item sold out.
 func (s *shop) testGoInitiator(t *testing.T) {
 	place := func(t *testing.T, preset int, accept bool) (x string, err error) {
 		err = s.openGo(t, preset).TM().Run(t.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
@@ -188,7 +190,7 @@ func (s *shop) testGoInitiator(t *testing.T) {
 	})
 }
 
-// testChecked has a shop with qiao.checked and a shop with default settings call each other.
+// testChecked makes a shop with qiao.checked and a shop with default settings call each other.
 func testChecked(t *testing.T, plain *shop) {
 	checked := plain.startShop(t, "qiao.checked=true")
 	for _, caller := range plain.httpCallers() {
@@ -207,7 +209,7 @@ func testChecked(t *testing.T, plain *shop) {
 	}
 }
 
-// testReceipts has a checked shop call a callee, which listens at the address.
+// testReceipts makes a checked shop call the shop callee, which listens at address.
 func testReceipts(t *testing.T, checked, callee *shop, caller, address string) {
 	expectTaken := func(n int) {
 		t.Helper()
@@ -232,7 +234,7 @@ func testReceipts(t *testing.T, checked, callee *shop, caller, address string) {
 
 func testHiddenErrorIsReported(t *testing.T, initiator, callee *shop, caller string) {
 	soldOut := call(caller, callee.address, sellOut)
-	// These two are not reported, or else expectHiddenError would count too many.
+	// These two orders must not be reported as hazards. If they were, expectHiddenError would count too many.
 	assert.Contains(t, initiator.order(t, take, soldOut, decline).Exception, "declined")
 	initiator.expectTaken(t, 0)
 	assert.Empty(t, initiator.order(t, take, acceptErrors(soldOut)).Exception)
@@ -247,8 +249,8 @@ func testHiddenErrorIsReported(t *testing.T, initiator, callee *shop, caller str
 	}
 }
 
-// testRefusing has a shop with qiao.refuse-hidden-errors call a shop with default settings. To save the start of another
-// JVM, that shop also has its queue turned off.
+// testRefusing makes a shop with qiao.refuse-hidden-errors call a shop with default settings. To avoid starting another
+// JVM, the refusing shop also tests that the lock queue can be turned off.
 func testRefusing(t *testing.T, plain *shop) {
 	refusing := plain.startShop(t, "qiao.refuse-hidden-errors=true", "qiao.lock-wait=0")
 	for _, caller := range plain.httpCallers() {
@@ -268,7 +270,7 @@ func testRefusing(t *testing.T, plain *shop) {
 	t.Run("no queue", refusing.testNoQueue)
 }
 
-// testNoQueue checks that an order passes the turn of another transaction, as it does without the starter.
+// testNoQueue checks that an order ignores another transaction's reservation, as it does without the starter.
 func (s *shop) testNoQueue(t *testing.T) {
 	_, release := s.reserve(t, "main")
 	done := make(chan order, 1)
@@ -279,7 +281,8 @@ func (s *shop) testNoQueue(t *testing.T) {
 	s.expectTaken(t, 1)
 }
 
-// testProxies checks each way of creating Seata's proxy that Proxies.java has under a profile. Each has its own database.
+// testProxies checks each way of creating Seata's data source proxy that Proxies.java defines for a profile. Each way
+// has its own database.
 func (m *market) testProxies(t *testing.T, profile string, databases ...string) {
 	databases = append(databases, "proxyBean", "inTemplate", "inMyBatis", "unpooled", "late")
 	s := m.startShopWith(t, shopConfig{profile: profile, databases: databases})
@@ -287,7 +290,7 @@ func (m *market) testProxies(t *testing.T, profile string, databases ...string) 
 	s.testQueues(t)
 }
 
-// testMeters checks that each meter of a checked shop follows one event.
+// testMeters checks that each meter of a checked shop increases by one after its event.
 func (s *shop) testMeters(t *testing.T) {
 	expectIncrease := func(meter string, event func()) {
 		t.Helper()
@@ -338,8 +341,8 @@ func (s *shop) meter(t *testing.T, query string) (value float64) {
 	return value
 }
 
-// TestDubbo checks the receipts and the queue of the starter for io.seata over Dubbo. The tests in client/dubbo do that
-// for the other starter.
+// TestDubbo checks receipts and the lock queue over Dubbo, with the starter for io.seata. The tests in client/dubbo
+// cover the other starter.
 func TestDubbo(t *testing.T) {
 	leaveToMakeStarter(t)
 	dubbo2, dubbo3 := boot27, boot32Seata18

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// extendedClient follows protocol/EXTENSIONS.md, and undoes every branch that it is sent.
+// extendedClient is a raw client that follows protocol/EXTENSIONS.md, and acknowledges every rollback request.
 type extendedClient struct {
 	t      *testing.T
 	conn   *rpc.Conn
@@ -40,7 +40,7 @@ func (c *extendedClient) undo(conn *rpc.Conn, r rpc.Request) {
 	if m, ok := r.Message.(*protocol.BranchRollback); ok {
 		c.undone <- m.BranchID
 		done := protocol.BranchOutcome{TxResult: protocol.OK(), XID: m.XID, BranchID: m.BranchID, Status: protocol.BranchPhaseTwoRollbacked}
-		_ = conn.Reply(r, &protocol.BranchRollbackResult{BranchOutcome: done}, nil) // the test then misses the rollback
+		_ = conn.Reply(r, &protocol.BranchRollbackResult{BranchOutcome: done}, nil) // if this fails, the test notices the missing rollback
 	}
 }
 

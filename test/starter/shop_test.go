@@ -46,7 +46,7 @@ type step struct {
 
 var (
 	take = takeFrom("main")
-	// sellOut throws an exception that the shop's advice answers with status 200.
+	// sellOut throws an exception that the shop's exception handler turns into a response with status 200.
 	sellOut = step{Action: "sell out"}
 	// decline throws an exception that the caller sees.
 	decline = step{Action: "decline"}
@@ -66,7 +66,7 @@ type market struct {
 	classpath   string
 	coordinator string
 	operator    *operator.Client
-	// hiddenErrors counts the hazards of that kind which the tests have expected so far.
+	// hiddenErrors counts the hidden-error hazards that the tests have expected so far.
 	hiddenErrors uint64
 }
 
@@ -84,8 +84,8 @@ func (m *market) openGo(t *testing.T, preset int) *client.Client {
 	return app
 }
 
-// expectHiddenError waits until a transaction is reported with a hidden error. It also checks that no other has been
-// reported since the last call.
+// expectHiddenError waits until the coordinator reports a hidden error in the transaction xid. It also checks that no
+// other transaction has been reported since the last call.
 func (m *market) expectHiddenError(t *testing.T, xid string) {
 	t.Helper()
 	var reported operator.Hazards
@@ -125,7 +125,7 @@ type shopConfig struct {
 	databases []string
 	// properties are Spring's, in the form "name=value".
 	properties []string
-	// home is the user's home directory, where libraries write their files. The default is an empty one.
+	// home is the user's home directory, where libraries write their files. The default is an empty directory.
 	home string
 }
 
@@ -148,7 +148,8 @@ func (m *market) startShopWith(t *testing.T, cfg shopConfig) *shop {
 	}
 	s := &shop{market: m, address: testenv.FreeAddress(t), databases: map[string]*database{}}
 	arguments := []string{
-		// A JVM that starts on a busy machine may be too slow for its first request, and connects again with the next.
+		// On a busy machine, a starting JVM may be too slow for its first request. This lets it reconnect with the next
+		// request.
 		"-Dtransport.enableTmClientChannelCheckFailFast=false",
 		"-Duser.home=" + cfg.home, "qiao.shop.Shop", "--spring.profiles.active=" + cfg.profile,
 		"--server.port=" + portOf(t, s.address), "--seata.service.grouplist.default=" + m.coordinator,
@@ -169,7 +170,7 @@ func (m *market) java(t *testing.T, arguments []string) *exec.Cmd {
 	if m.java8 {
 		return testenv.Java8(t, m.classpath, arguments...)
 	}
-	if m.dubbo != "" { // it serializes the private fields of exceptions
+	if m.dubbo != "" { // Dubbo serializes the private fields of exceptions
 		arguments = slices.Insert(arguments, 0, "--add-opens=java.base/java.lang=ALL-UNNAMED")
 	}
 	return testenv.Java(m.classpath, arguments...)
@@ -230,7 +231,8 @@ func (s *shop) join(ctx context.Context, steps ...step) error {
 // order is the result of a transaction that a shop has begun.
 type order struct {
 	ID, XID string
-	// Exception is the class and message of the exception from the annotated method and of its root cause, or empty.
+	// Exception has the class and message of the exception that the annotated method threw, and of its root cause. It
+	// is empty on success.
 	Exception string
 }
 
@@ -248,7 +250,7 @@ func (s *shop) orderWith(t *testing.T, oldAnnotation bool, steps ...step) order 
 	return o
 }
 
-// expectTaken checks the books: when all rollbacks have ended, n more items have been taken from the main database.
+// expectTaken waits for all rollbacks, and checks that n more items have been taken from the main database.
 func (s *shop) expectTaken(t *testing.T, n int) {
 	t.Helper()
 	s.expectTakenFrom(t, "main", n)
@@ -267,8 +269,9 @@ func (s *shop) expectTakenFrom(t *testing.T, name string, n int) {
 	assert.Equal(t, n, db.taken-before, "items taken from %s", name)
 }
 
-// reserve gives a transaction of Go the turn for the row of a database, and returns its XID and a function that ends the
-// turn. Only statements that queue wait for a turn. A locked row would not tell them from those for which Seata polls.
+// reserve reserves the row of the named database for a Go transaction. It returns the XID, and a function that releases
+// the reservation. Only statements that queue wait for a reservation. A row lock would also delay the statements for
+// which Seata polls, so it could not prove that a statement queues.
 func (s *shop) reserve(t *testing.T, name string) (holder string, release func()) {
 	app := s.openGo(t, 0)
 	tx, err := app.TM().Begin(t.Context(), tm.Options{Name: "holder"})

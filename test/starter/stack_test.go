@@ -44,7 +44,8 @@ var (
 
 func (s stack) String() string { return "boot-" + s.boot + ",seata-" + s.seata }
 
-// Versions are compared as text, which is right while their major and minor numbers have one digit.
+// hasIOSeata reports whether Seata still uses the package io.seata. Versions are compared as text, which works while
+// their major and minor numbers have one digit.
 func (s stack) hasIOSeata() bool    { return s.seata < "2.1" }
 func (s stack) hasRestClient() bool { return s.boot >= "3.2" }
 func (s stack) hasBoot4() bool      { return s.boot >= "4" }
@@ -57,7 +58,7 @@ func (s stack) httpCallers() []string {
 	return []string{"feign", "restTemplate"}
 }
 
-// build compiles the application, and returns its class path with the starter that fits.
+// build compiles the application, and returns its class path, including the matching starter.
 func (s stack) build(t *testing.T) (classpath string) {
 	testenv.NeedJava(t)
 	release := "17"
@@ -108,7 +109,8 @@ func (s stack) mavenOptions() []string {
 	return options
 }
 
-// sources returns the application's files for which the stack has the libraries, with the stack's imports.
+// sources returns the application's source files that compile with the stack's libraries, with their imports adjusted
+// to the stack.
 func (s stack) sources(t *testing.T) map[string][]byte {
 	var renamed []string
 	if s.hasIOSeata() {
@@ -133,8 +135,8 @@ func (s stack) sources(t *testing.T) map[string][]byte {
 	return sources
 }
 
-// inNamespace runs a test on each stack, in a network without a way out, because Dubbo and Nacos listen on all interfaces.
-// The stacks are built before that, while Maven can still download.
+// inNamespace runs a test on each stack in an isolated network namespace, because Dubbo and Nacos listen on all
+// interfaces. It builds the stacks first, while Maven can still download.
 func inNamespace(t *testing.T, stacks []stack, test func(*testing.T, stack)) {
 	if testenv.InNamespace() {
 		for _, s := range stacks {

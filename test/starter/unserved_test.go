@@ -20,8 +20,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// plainCoordinator answers registrations without a head map, as Seata's server does. Qiao's releases without seata-undo
-// do the same, unless they take the client for the Go SDK.
+// plainCoordinator starts a fake coordinator that replies to a client's registration without a head map, as Seata's
+// server does. Qiao's releases without the capability seata-undo do the same, unless they mistake the client for the Go
+// SDK.
 func plainCoordinator(t *testing.T) (address string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -35,7 +36,7 @@ func plainCoordinator(t *testing.T) (address string) {
 	}
 	go func() {
 		for nc, err := l.Accept(); err == nil; nc, err = l.Accept() {
-			rpc.New(nc, rpc.Options{Handler: register}) // it ends with the service
+			rpc.New(nc, rpc.Options{Handler: register}) // the connection closes when the service exits
 		}
 	}()
 	return l.Addr().String()
@@ -43,7 +44,7 @@ func plainCoordinator(t *testing.T) (address string) {
 
 const doesNothing = "Qiao's starter does nothing"
 
-// bareService is the application in testdata/app, which starts and ends at once.
+// bareService is the application in testdata/app, which exits right after it has started.
 type bareService struct {
 	classpath, coordinator string
 	// options are the JVM's.
@@ -64,7 +65,8 @@ func (s bareService) command(arguments ...string) *exec.Cmd {
 	return testenv.Java(s.classpath, slices.Concat(s.options, options, arguments)...)
 }
 
-// expectUnserved checks that the starter gives a reason in one warning, and that the reason stops a checked service.
+// expectUnserved checks that the starter logs one warning with the reason why it is inactive, and that a checked
+// service fails to start for that reason.
 func (s bareService) expectUnserved(t *testing.T, reason string) {
 	out, err := s.command().CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -105,7 +107,7 @@ func TestTheStarterCanBeTurnedOff(t *testing.T) {
 	assert.Contains(t, string(out), doesNothing+", because qiao.enabled is false")
 }
 
-// Spring takes an environment variable QIAO for a value of the property prefix "qiao".
+// Spring treats an environment variable QIAO as a value for the property prefix "qiao".
 func TestAVariableNamedQiaoDoesNoHarm(t *testing.T) {
 	cmd := buildBareService(t, javapeer.Starter).command()
 	cmd.Env = append(os.Environ(), "QIAO=/usr/bin/qiao")

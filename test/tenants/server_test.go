@@ -107,7 +107,7 @@ func (s *server) connections(t *testing.T) int {
 	return s.number(t, "SELECT COUNT(*) FROM pg_stat_activity WHERE backend_type = 'client backend'")
 }
 
-// staysAvailable runs work, and fails the test if the server is ever full meanwhile.
+// staysAvailable runs work, and fails the test if the server reaches its connection limit at any time.
 func (s *server) staysAvailable(t *testing.T, name string, work func()) {
 	ctx, stop := context.WithCancel(t.Context())
 	var sampling sync.WaitGroup

@@ -112,7 +112,7 @@ func startApplication(t *testing.T, s *server, open opener, goroutines int) *app
 	return a
 }
 
-// forEach calls work for 0 to n-1 on some goroutines, and fails the test with the first error.
+// forEach calls work for 0 to n-1 on the given number of goroutines, and fails the test with the first error.
 func forEach(t *testing.T, n, goroutines int, work func(i int) error) {
 	t.Helper()
 	var running sync.WaitGroup
@@ -167,7 +167,7 @@ func TestTenants(t *testing.T) {
 				a.testReconnect(t)
 			})
 			s.createUndoTables(t)
-			if driver == "mysql" { // where XA also keeps the sessions of finished branches
+			if driver == "mysql" { // on MySQL, XA also keeps the sessions of finished branches
 				t.Run("XA keeps few sessions", func(t *testing.T) { startApplication(t, s, openXA, 1).testTransactions(t) })
 			}
 			t.Run("all ways", func(t *testing.T) {
@@ -235,7 +235,7 @@ func (a *application) testReconnect(t *testing.T) {
 	require.NoError(t, a.commitAndRollBack(t.Context(), len(a.credits)-1))
 }
 
-// Once a day, the coordinator tells all resources at once to delete old undo records.
+// Once a day, the coordinator asks all resources at the same time to delete old undo records.
 func testPurge(t *testing.T, s *server) {
 	resources := make([]*at.Resource, len(s.dsns))
 	startApplication(t, s, func(t *testing.T, app *qiao.App, cfg datasource.Config) (credit, error) {
@@ -248,7 +248,7 @@ func testPurge(t *testing.T, s *server) {
 		if err != nil {
 			return nil, err
 		}
-		cfg.Without = client.StrictWrites // which would hide the connector's type
+		cfg.Without = client.StrictWrites // StrictWrites would hide the connector's type
 		connector, err := datasource.Wrap(t.Context(), app.Client().RM(), inner, cfg)
 		if err != nil {
 			return nil, err

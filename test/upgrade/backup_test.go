@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// Backups of earlier releases can be restored: all transactions are there, and wait.
+// Backups of earlier releases can be restored. All transactions must be present, and on hold.
 func TestBackupsAreRestored(t *testing.T) {
 	for _, format := range formats(t) {
 		t.Run(filepath.Base(format), func(t *testing.T) {
@@ -53,7 +53,7 @@ func TestBackupsAreRestored(t *testing.T) {
 	}
 }
 
-// writeBackup makes the sample of a format from its data directory.
+// writeBackup creates the sample backup of a format from that format's data directory.
 func writeBackup(t *testing.T, format, sample string) {
 	t.Helper()
 	found, err := replica.Read(t.Context(), directory(t, format, "one"), nil)

@@ -13,13 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/build"
 )
 
-// -write records what this version stores, in the directory of a new format.
+// The flag -write records the data that this version stores, in the directory of a new format.
 var write = flag.String("write", os.Getenv(writeVariable), "directory below testdata to which to write what this version stores")
 
-// writeVariable hands -write to a test that runs in a process of its own.
+// writeVariable passes the value of -write to a test that runs in a separate process.
 const writeVariable = "QIAO_TEST_WRITE"
 
-// qiao version names the formats of which there are samples here.
+// The formats that "qiao version" lists must be exactly the formats that have samples in testdata.
 func TestVersionNamesTheFormatsThatAreTested(t *testing.T) {
 	dirs, err := filepath.Glob("testdata/format*")
 	require.NoError(t, err)

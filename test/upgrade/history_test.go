@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A server finds the finished transactions that a release has recorded, with their timelines.
+// A server must find the finished transactions that an earlier release has recorded, with their timelines.
 func TestHistoriesAreSearched(t *testing.T) {
 	const file, key = "history.db", "order-1"
 	start := func(t *testing.T, dir string) *testenv.Coordinator {

@@ -25,7 +25,7 @@ const (
 	module = "github.com/qiao-tx/qiao/"
 )
 
-// packageSet has packages by their import paths. It is a types.Importer.
+// packageSet maps import paths to packages. It implements types.Importer.
 type packageSet map[string]*types.Package
 
 func (s packageSet) Import(path string) (*types.Package, error) {
@@ -55,14 +55,14 @@ func loadSupported(t *testing.T) packageSet {
 	return set
 }
 
-// load returns packages as the module in dir compiles them.
+// load type-checks the packages in paths, as the module in dir compiles them.
 func load(t *testing.T, dir string, paths []string) packageSet {
 	t.Helper()
 	testenv.UsesTree()
 	loaded, err := packages.Load(&packages.Config{
 		Mode:       packages.NeedName | packages.NeedTypes | packages.NeedExportFile | packages.NeedImports,
 		Dir:        filepath.Join(root, dir),
-		BuildFlags: testenv.RaceFlags(dir, testenv.BuildFlags()), // as this run has compiled them
+		BuildFlags: testenv.RaceFlags(dir, testenv.BuildFlags()), // the flags with which this test run compiled them
 	}, paths...)
 	require.NoError(t, err)
 	require.Len(t, loaded, len(paths))
@@ -74,8 +74,8 @@ func load(t *testing.T, dir string, paths []string) packageSet {
 	return set
 }
 
-// loadDeclarations type-checks the declarations of a package without its third-party imports.
-// That is exact as long as the exported API has none of their types, which it verifies.
+// loadDeclarations type-checks the declarations of a package without its third-party imports. The result is exact if
+// the exported API uses no third-party type, and loadDeclarations verifies that.
 func loadDeclarations(t *testing.T, dir string) *types.Package {
 	t.Helper()
 	source, err := build.ImportDir(filepath.Join(root, dir), 0)
@@ -94,7 +94,7 @@ func loadDeclarations(t *testing.T, dir string) *types.Package {
 		return strings.Contains(path, ".")
 	})
 	cfg := types.Config{Importer: load(t, ".", imports), IgnoreFuncBodies: true, Error: func(error) {}}
-	p, _ := cfg.Check(module+dir, fset, files, nil) // reports the missing imports
+	p, _ := cfg.Check(module+dir, fset, files, nil) // the error only reports the missing imports
 	for _, name := range p.Scope().Names() {
 		if object := p.Scope().Lookup(name); object.Exported() {
 			api := fmt.Sprint(object, types.NewMethodSet(types.NewPointer(object.Type())))

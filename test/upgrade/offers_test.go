@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// What operators and scripts used of a release (commands, flags, settings and their
-// defaults, metrics, HTTP paths) is there in this version.
+// The commands, flags, settings and their defaults, metrics and HTTP paths of each release must still exist in this
+// version, because operators and scripts rely on them.
 func TestCommandsSettingsAndMetricsStay(t *testing.T) {
 	offers := map[string]bool{}
 	program := testenv.DemoProgram(t)
@@ -48,7 +48,8 @@ func TestCommandsSettingsAndMetricsStay(t *testing.T) {
 	}
 }
 
-// correctedOffers were wrong in a release; beside each stands why nobody relies on it.
+// correctedOffers lists entries that were wrong in a release. Each value explains why users cannot be relying on the
+// entry.
 var correctedOffers = map[string]string{
 	"setting retention 3m0s": "0, the default, keeps outcomes for 3 minutes or longer, as suits the store",
 }
@@ -65,7 +66,7 @@ var (
 	flagLine    = regexp.MustCompile(`^ +(?:(-[a-zA-Z]), )?--([a-z0-9-]+)(?: ([a-zA-Z|]+))?   `)
 )
 
-// addCommands adds a command with its flags and the commands below it, as qiao help lists them.
+// addCommands adds a command, its flags and its subcommands to offers, as "qiao help" lists them.
 func addCommands(t *testing.T, offers map[string]bool, program string, command string) {
 	t.Helper()
 	offers["command "+command] = true
@@ -97,7 +98,7 @@ func listsCommands(section string) bool {
 	return !slices.Contains([]string{"Usage:", "Aliases:", "Examples:", "Flags:", "Global Flags:"}, section)
 }
 
-// settingRow is a row of the table in the documentation, which is made from the settings themselves.
+// settingRow matches a row of the documentation's table of settings, which is generated from the code.
 var settingRow = regexp.MustCompile("^\\| `([a-z0-9.-]+)` \\| (?:`([^`]*)`)? \\|.*\\| ([^|]*) \\|$")
 
 func addSettings(t *testing.T, offers map[string]bool) {

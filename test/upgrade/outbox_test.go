@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/outbox"
 )
 
-// A message that a release left in the outbox is sent, and one that its inbox had applied is not applied again.
+// A message that an earlier release left in the outbox must be sent. A message that its inbox had applied must not be
+// applied again.
 func TestOutboxesAreRelayed(t *testing.T) {
 	const file = "outbox.db"
 	want := outbox.Message{ID: "m1", Topic: "orders", Key: "帽子", Headers: map[string]string{"tenant": "acme"}, Body: []byte{0, 0xff}}

@@ -89,8 +89,8 @@ func TestChangesBehindAnAliasAreFound(t *testing.T) {
 	}
 }
 
-// incompatible returns the changes of a package that break programs. apidiff does not look
-// behind an alias for another package's type, so such types are compared where they are defined.
+// incompatible returns the changes to a package that would break programs. apidiff does not follow an alias to another
+// package's type, so such types are compared in the package that defines them.
 func incompatible(was, now *types.Package) []string {
 	messages := breaking(was, now)
 	for _, name := range was.Scope().Names() {
@@ -119,10 +119,10 @@ func definition(p *types.Package, name string) *types.TypeName {
 	return nil
 }
 
-// otherPackage is the beginning of a type's name that tells where it is.
+// otherPackage matches the package path that qualifies a type's name.
 var otherPackage = regexp.MustCompile(regexp.QuoteMeta(module) + `[\w/]+\.`)
 
-// breaking are apidiff's incompatible changes, without those of a type's package alone.
+// breaking returns apidiff's incompatible changes, except those in which only a type's package has changed.
 func breaking(was, now *types.Package) (messages []string) {
 	for _, change := range apidiff.Changes(was, now).Changes {
 		_, sides, _ := strings.Cut(change.Message, ": changed from ")
@@ -134,7 +134,7 @@ func breaking(was, now *types.Package) (messages []string) {
 	return messages
 }
 
-// archivePackages returns an archive of the types of all packages, a file for each.
+// archivePackages returns a zip archive with the type information of each package in a separate file.
 func archivePackages(t *testing.T, byPath packageSet) []byte {
 	t.Helper()
 	var content bytes.Buffer

@@ -25,8 +25,8 @@ const orderMachine = `{"Name": "order", "StartState": "Reserve", "States": {
 	"Release": {"Type": "ServiceTask", "ServiceName": "shop", "ServiceMethod": "call", "Input": ["$.'release ' + [reserved]"]},
 	"Undo": {"Type": "CompensationTrigger"}}}`
 
-// A state machine and a saga in code were in their second step when a release was killed. They continue there, and
-// undo the first step with its logged result.
+// An earlier release was killed while a state machine and a saga in code were in their second step. Both must continue
+// from there, and compensate the first step with its logged result.
 func TestSagaLogsAreContinued(t *testing.T) {
 	eachSample(t, sagasFile, interruptSagas, func(t *testing.T, dir string) {
 		calls := make(chan string, 100)
@@ -75,7 +75,8 @@ func interruptSagas(t *testing.T, dir string, snapshot func()) {
 	snapshot()
 }
 
-// openEngine returns an engine whose sagas make all their calls through one function, and its saga in code.
+// openEngine returns an engine whose sagas make all their calls through the function call. It also returns the engine's
+// saga in code.
 func openEngine(t *testing.T, dir string, call func(name string) string) (*saga.Engine, *saga.Flow[string, string]) {
 	store, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: openSQLite(t, dir, sagasFile), Node: "n1", Location: time.UTC})
 	require.NoError(t, err)

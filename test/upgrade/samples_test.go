@@ -29,8 +29,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
-// writeDirectories makes the data directories of a new format: with what those of the first one hold, a snapshot, and some
-// steps after it. It needs the addresses of the stored cluster.
+// writeDirectories creates the data directories of a new format. They contain the transactions of format 1, a snapshot,
+// and some steps after the snapshot. The addresses of the stored cluster must be free.
 func writeDirectories(t *testing.T, format string) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(filepath.Join("testdata", format), 0o755))
@@ -66,7 +66,7 @@ func writeDirectories(t *testing.T, format string) {
 				if errors.Is(err, net.ErrClosed) {
 					return
 				}
-				go func() { _ = store.Serve(nc) }() // nobody is refused
+				go func() { _ = store.Serve(nc) }() // no connection is refused
 			}
 		}()
 		go func() {
@@ -110,7 +110,7 @@ func fillSample(t *testing.T, from string, to *replica.Store) {
 	}
 }
 
-// writeDumps has this version store the transactions of the first format in MariaDB and in Redis.
+// writeDumps makes this version store the transactions of format 1 in MariaDB and in Redis, and saves dumps of both.
 func writeDumps(t *testing.T, format string) {
 	t.Helper()
 	fill := func(from, to storage.Store) {
@@ -147,7 +147,7 @@ func writeCompressed(t *testing.T, file string, content []byte) {
 	require.NoError(t, os.WriteFile(file, encoder.EncodeAll(content, nil), 0o644))
 }
 
-// pack writes all that is in a directory into an archive.
+// pack writes the contents of a directory to an archive.
 func pack(t *testing.T, dir, archive string) {
 	t.Helper()
 	file, err := os.Create(archive)

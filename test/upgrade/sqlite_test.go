@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// eachSample runs a subtest with a copy of each release's SQLite database of that name. With -write, fill first makes
-// this version's, and calls snapshot when the database is in the state to keep.
+// eachSample runs test on a copy of each release's SQLite database with the given name. With -write, it first calls
+// fill to create this version's sample. fill must call snapshot when the database is in the state to keep.
 func eachSample(t *testing.T, name string, fill func(t *testing.T, dir string, snapshot func()), test func(t *testing.T, dir string)) {
 	if *write != "" {
 		t.Run("write", func(t *testing.T) {

@@ -30,8 +30,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
-// What servers of earlier releases stored is there for this version: each transaction
-// in its status, with its branches and its locks.
+// This version must read all data that the servers of earlier releases stored: each transaction with its status, its
+// branches and its locks.
 func TestStoresOpenWhole(t *testing.T) {
 	if *write != "" {
 		writeDumps(t, filepath.Join("testdata", *write))
@@ -48,7 +48,8 @@ func TestStoresOpenWhole(t *testing.T) {
 	}
 }
 
-// A copy has everything of a server's directory, and leaves that to the release which wrote it.
+// A copy must contain everything in a server's data directory, and must leave that directory usable by the release that
+// wrote it.
 func TestACopyDoesNotConvertItsSource(t *testing.T) {
 	t.Parallel()
 	const format = "testdata/format1"
@@ -75,8 +76,8 @@ func TestACopyDoesNotConvertItsSource(t *testing.T) {
 	require.ErrorContains(t, run(t.Context(), program, "store", "copy", "--from", "dir:"+node, "--dry-run"), "a cluster is named by the configuration file")
 }
 
-// A cluster that stopped begins again with this version, and what its nodes know can be
-// copied out of it.
+// A stopped cluster of an earlier release must start with this version, and it must be possible to copy its
+// transactions out.
 func TestClustersOpenWhole(t *testing.T) {
 	if !testenv.InNamespace() { // the nodes' addresses are fixed
 		testenv.RunInNamespace(t, testenv.QiaoVariable+"="+testenv.QiaoProgram(t), writeVariable+"="+*write)
@@ -90,7 +91,7 @@ func TestClustersOpenWhole(t *testing.T) {
 	}
 }
 
-// formats returns the directories with samples: those of the formats, then those of later releases.
+// formats returns the directories with samples: first one for each format, then one for each later release.
 func formats(t *testing.T) []string {
 	t.Helper()
 	found, err := filepath.Glob("testdata/format*")
@@ -109,12 +110,12 @@ func check(t *testing.T, store storage.Store, format, name string) {
 	checkStates(t, store, filepath.Join(format, name+".states.zst"))
 }
 
-// transaction is what the program that filled a store knows of a transaction.
+// transaction is the expected state of a transaction, as recorded by the program that filled the store.
 type transaction struct {
 	Resource string
-	// May are the statuses that it may have: phase two was under way.
+	// May lists the possible statuses. There can be several, because phase two was in progress.
 	May []protocol.GlobalStatus
-	// Locked are the rows that it holds; Free are those that it has released.
+	// Locked are the rows that the transaction holds, and Free are the rows that it has released.
 	Locked, Free []string
 }
 
@@ -148,7 +149,7 @@ func rows(t *testing.T, resource, lockKey string) []storage.RowKey {
 	return keys
 }
 
-// checkStates compares all that the store holds with what the release that wrote it read.
+// checkStates compares the store's contents with the states that the writing release read from it.
 func checkStates(t *testing.T, store storage.Store, file string) {
 	t.Helper()
 	found := map[string]storage.State{}
@@ -192,10 +193,10 @@ func openLog(t *testing.T, dir string) storage.Store {
 	return store
 }
 
-// nodes is the list that the nodes of the stored cluster began with.
+// nodes is the initial member list of the stored cluster.
 const nodes = "a=127.0.0.1:18101,b=127.0.0.1:18102,c=127.0.0.1:18103"
 
-// openCluster takes the transactions out of a cluster, as its operator would.
+// openCluster copies the transactions out of a cluster, as an operator would, and opens the copy.
 func openCluster(t *testing.T, format string) storage.Store {
 	t.Helper()
 	dirs := directory(t, format, "cluster")
@@ -208,7 +209,7 @@ func openCluster(t *testing.T, format string) storage.Store {
 	for _, name := range []string{"a", "b"} {
 		lent.Go(func() error {
 			err := run(ctx, program, "store", "lend", "--config", config, "--cluster-node", name, "--data", filepath.Join(dirs, name))
-			if ctx.Err() != nil { // the test has ended it
+			if ctx.Err() != nil { // the test has stopped the command
 				return nil
 			}
 			return err
@@ -216,12 +217,12 @@ func openCluster(t *testing.T, format string) storage.Store {
 	}
 	out := filepath.Join(dirs, "out")
 	require.NoError(t, run(ctx, program, "store", "copy", "--from", config, "--from-node", "c", "--to", "dir:"+out))
-	cancel() // one lender is enough for the copy, and the other one is not told of the end if it came late
+	cancel() // the copy needs only one lender, so a second lender that came late is not notified of the end
 	require.NoError(t, lent.Wait())
 	return openLog(t, out)
 }
 
-// patience ends a test that hangs.
+// patience is the timeout after which a hanging test fails.
 const patience = 2 * time.Minute
 
 func run(ctx context.Context, program string, arguments ...string) error {
@@ -232,7 +233,7 @@ func run(ctx context.Context, program string, arguments ...string) error {
 	return nil
 }
 
-// directory unpacks the data directory of a server, or those of a cluster, of a release.
+// directory unpacks a release's sample data directory of a server, or the directories of a cluster.
 func directory(t *testing.T, format, name string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -257,8 +258,8 @@ func directory(t *testing.T, format, name string) string {
 	}
 }
 
-// decompressed returns a file with the content of a compressed one. It is made once on a machine: with the race detector, 256 MiB of
-// zeros take half a minute.
+// decompressed returns the path of a decompressed copy of file. The copy is cached on the machine, because
+// decompressing 256 MiB of zeros takes half a minute with the race detector.
 func decompressed(t *testing.T, file string) string {
 	t.Helper()
 	packed, err := os.ReadFile(file)
@@ -275,7 +276,7 @@ func decompressed(t *testing.T, file string) string {
 	return filepath.Join(dir, "content")
 }
 
-// writeSparse writes a file, but for its zeros: most of a log's files are nothing else.
+// writeSparse writes a sparse file by skipping blocks of zeros, which make up most of a log's files.
 func writeSparse(path string, content io.Reader) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -308,7 +309,7 @@ func openMariaDB(t *testing.T, format string) storage.Store {
 	db, err := sql.Open("mysql", several.FormatDSN())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, db.Close()) }()
-	// The dump would fill a database of its own name.
+	// Remove the statements with which the dump would create and select its own database.
 	settings, rest, found := strings.Cut(string(unpack(t, filepath.Join(format, "mariadb.sql.zst"))), "CREATE DATABASE")
 	require.True(t, found)
 	_, tables, found := strings.Cut(rest, "\nUSE `seata`;\n")

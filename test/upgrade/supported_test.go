@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
-// A new package cannot escape the API check unnoticed.
+// Every importable package must be listed, so that no new package escapes the API check.
 func TestEveryImportablePackageIsListed(t *testing.T) {
 	offered, err := supported.Packages(root)
 	require.NoError(t, err)
@@ -32,7 +32,7 @@ func TestEveryImportablePackageIsListed(t *testing.T) {
 		if name == "internal" || name == "testdata" || name[0] == '.' || slices.Contains(patterns, dir+"/...") {
 			return fs.SkipDir
 		}
-		p, _ := build.ImportDir(filepath.Join(root, dir), 0) // fails where there is no Go file
+		p, _ := build.ImportDir(filepath.Join(root, dir), 0) // fails if the directory has no Go file
 		if len(p.GoFiles) > 0 && !p.IsCommand() && !slices.Contains(patterns, dir) {
 			t.Errorf("users can import %s: add it to a table in %s, or make it internal", dir, supported.Page)
 		}

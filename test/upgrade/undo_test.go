@@ -73,7 +73,7 @@ var undoCases = map[string]undoCase{
 	},
 }
 
-// debitCase has the record that format 3 added.
+// debitCase produces the kind of undo record that format 3 added.
 var debitCase = undoCase{
 	driver: "sqlite", dsn: undoCases["sqlite"].dsn,
 	before: []string{`CREATE TABLE item (id INTEGER PRIMARY KEY, n INT, updated_at TEXT)`, `INSERT INTO item VALUES (1, 10, 'then')`},
@@ -84,7 +84,7 @@ func TestDebitRecordsAreUnderstood(t *testing.T) {
 	if *write != "" {
 		writeUndo(t, debitCase, filepath.Join("testdata", *write, "undo-debit.json"))
 	}
-	c := debitCase // with another value, as after debits of others
+	c := debitCase // the row gets another value, as if other transactions had debited it
 	c.before = []string{c.before[0], `INSERT INTO item VALUES (1, 5, 'now')`}
 	for _, format := range formats(t)[2:] {
 		content, err := os.ReadFile(filepath.Join(format, "undo-debit.json"))
@@ -102,8 +102,8 @@ type undoRecord struct {
 	Rollback     []byte
 }
 
-// A service of an earlier release changed rows and was replaced by one of this version:
-// the rollback that follows restores them.
+// A service of an earlier release changed rows, and was then replaced by this version. The rollback that follows must
+// restore the rows.
 func TestUndoRecordsAreUnderstood(t *testing.T) {
 	for name, c := range undoCases {
 		t.Run(name, func(t *testing.T) {
@@ -123,8 +123,7 @@ func TestUndoRecordsAreUnderstood(t *testing.T) {
 	}
 }
 
-// rollBack makes the change anew, without a global transaction, and takes it back by the
-// records.
+// rollBack repeats the change outside of a global transaction, and then undoes it with the stored records.
 func rollBack(t *testing.T, c undoCase, records []undoRecord) {
 	t.Helper()
 	resource, db := open(t, c)
@@ -148,7 +147,7 @@ func rollBack(t *testing.T, c undoCase, records []undoRecord) {
 	require.Equal(t, before, table(t, db))
 }
 
-// writeUndo makes the change in a global transaction and keeps its undo records.
+// writeUndo makes the change in a global transaction, and saves its undo records to file.
 func writeUndo(t *testing.T, c undoCase, file string) {
 	t.Helper()
 	_, db := open(t, c)
@@ -226,7 +225,7 @@ func table(t *testing.T, db *sql.DB) []string {
 	return found
 }
 
-// onlyBranch is a coordinator that gives every branch the number 1.
+// onlyBranch is a coordinator that gives every branch the id 1.
 type onlyBranch struct{ resource rm.Resource }
 
 func (c *onlyBranch) RegisterResource(_ context.Context, r rm.Resource) error {

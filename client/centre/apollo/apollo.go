@@ -133,7 +133,7 @@ func (s *source) items(ctx context.Context, from *webapi.Server) (map[string]str
 	return a.Configurations, err
 }
 
-// all reads the namespace's items. It tries the config services in random order until one succeeds.
+// itemsFromAnyServer reads the namespace's items. It tries the config services in random order until one succeeds.
 func (s *source) all(ctx context.Context) (map[string]string, error) {
 	var trouble error
 	for _, n := range rand.Perm(len(s.app.servers)) {

@@ -24,14 +24,14 @@ import (
 )
 
 var (
-	// neighbours is set by make neighbours.
+	// "make neighbours" sets the flag -neighbours.
 	neighbours = flag.Bool("neighbours", false, "also test on a real config service, which "+testenv.ApolloVariable+" names")
 	rewrite    = flag.Bool("rewrite", false, "write testdata/answers.json from a real config service, with -neighbours")
 )
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// anyServer is a stand-in or a real server.
+// anyServer is either the fake config service (standIn) or a real one.
 type anyServer interface {
 	centretest.Server
 	Release(application, namespace string, items map[string]string)
@@ -50,7 +50,7 @@ func open(t *testing.T, cfg Config) *App {
 	return a
 }
 
-// suites are what the stand-in and the real server must pass. start returns a server without settings.
+// runSuites runs the tests that both the fake and the real server must pass. start returns a server without settings.
 func suites(t *testing.T, start func(t *testing.T) anyServer) {
 	t.Run("a new server", func(t *testing.T) {
 		s := start(t)
@@ -59,7 +59,7 @@ func suites(t *testing.T, start func(t *testing.T) anyServer) {
 		t.Run("access key", func(t *testing.T) { accessKey(t, s) })
 	})
 	t.Run("conformance", func(t *testing.T) {
-		const document = "seata.txt" // can hold what the suite writes
+		const document = "seata.txt" // a text namespace, so it can hold the suite's documents
 		centretest.System{
 			Start: func(t *testing.T) centretest.Server { return start(t) },
 			Open: func(t *testing.T, address string) centre.Source {
@@ -80,7 +80,7 @@ func TestOnARealServer(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")
 	}
-	s := realServer{testenv.Apollo(t)} // one, as it takes long to start
+	s := realServer{testenv.Apollo(t)} // the tests share one server, because it takes long to start
 	var turn sync.Mutex
 	suites(t, func(t *testing.T) anyServer {
 		turn.Lock()
@@ -90,7 +90,8 @@ func TestOnARealServer(t *testing.T) {
 	})
 }
 
-// Settings are items, as Java's script apollo-config.sh writes them, or a document in a namespace of another format.
+// testNamespaces checks both ways to store settings: as items, which Java's script apollo-config.sh writes, and as a
+// document in a text namespace.
 func namespaces(t *testing.T, s anyServer) {
 	a := open(t, Config{Servers: []string{"http://" + s.Address() + "/"}, AppID: "shop"})
 	items := map[string]string{"service.vgroupMapping.order_group": "east", "client.tm.defaultGlobalTransactionTimeout": "7000", "name": "桥 = a\n"}
@@ -130,19 +131,20 @@ func accessKey(t *testing.T, s anyServer) {
 		defer close(ended)
 		a.Centre("").Watch(t.Context(), func() { changed <- struct{}{} })
 	}()
-	t.Cleanup(func() { <-ended }) // with t.Context
+	t.Cleanup(func() { <-ended }) // Watch returns when t.Context ends
 
-	<-changed // at the start
-	<-changed // by the first question for news, which is signed, too
+	<-changed // the call at the start of the watch
+	<-changed // the call after the first long poll, which must be signed too
 }
 
-// answer is how a config service answers: the body only matters with status 200.
+// answer is a config service's response. The body matters only if the status is 200.
 type answer struct {
 	Status int             `json:"status"`
 	Body   json.RawMessage `json:"body,omitempty"`
 }
 
-// recorded has a server asked all that this package asks, and compares the answers with those of a real one.
+// testRecordedAnswers sends a server every kind of request that this package makes, and compares the responses with the
+// recorded responses of a real server.
 func recorded(t *testing.T, s anyServer) {
 	a := open(t, Config{Servers: []string{s.Address()}})
 	found := map[string]answer{}
@@ -188,7 +190,7 @@ func recorded(t *testing.T, s anyServer) {
 	require.JSONEq(t, string(known), string(text))
 }
 
-// TestSignature has what Apollo's own class Signature returns.
+// The expected value comes from Apollo's own class Signature.
 func TestSignature(t *testing.T) {
 	header := signature("shop", "df23df3f59884980844ff3dada30fa97", "/configs/100004458/default/application?ip=10.0.0.1", time.UnixMilli(1576478257344))
 	assert.Equal(t, http.Header{"Authorization": {"Apollo shop:EoKyziXvKqzHgwx+ijDJwgVTDgE="}, "Timestamp": {"1576478257344"}}, header)

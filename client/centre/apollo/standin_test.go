@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// standIn answers as Apollo's config service, of which testdata/answers.json has answers.
+// standIn is a fake of Apollo's config service. Its responses must match the real responses in testdata/answers.json.
 type standIn struct {
 	t       *testing.T
 	address string
@@ -25,11 +25,11 @@ type standIn struct {
 	server   *http.Server
 	changed  chan struct{} // closed and replaced with each release
 	releases map[string]release
-	last     int64             // release
-	secrets  map[string]string // of applications with an access key
+	last     int64             // the id of the latest release
+	secrets  map[string]string // the secrets of the applications that have an access key
 }
 
-// release is the newest of a namespace, by its place.
+// release is the latest published version of a namespace.
 type release struct {
 	items map[string]string
 	id    int64
@@ -59,7 +59,7 @@ func (s *standIn) Restart() {
 	mux.HandleFunc("GET /configs/{app}/{cluster}/{namespace}", s.configs)
 	mux.HandleFunc("GET /notifications/v2", s.notifications)
 	s.server = &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
-	go func(server *http.Server) { _ = server.Serve(listener) }(s.server) // ends with Kill
+	go func(server *http.Server) { _ = server.Serve(listener) }(s.server) // Kill ends this goroutine
 }
 
 func (s *standIn) Release(application, namespace string, items map[string]string) {
@@ -77,7 +77,7 @@ func (s *standIn) AccessKey(application, secret string) {
 	s.secrets[application] = secret
 }
 
-// admits refuses who has not signed the request.
+// admits reports whether the request is signed correctly, or needs no signature. Otherwise it responds with status 401.
 func (s *standIn) admits(w http.ResponseWriter, r *http.Request, application string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -62,7 +62,7 @@ func (s System) Run(t *testing.T) {
 	}
 }
 
-// world is the fixture of one test.
+// fixture holds the system and the server of one test.
 type world struct {
 	t      *testing.T
 	system System
@@ -75,9 +75,9 @@ type follower struct {
 	t *testing.T
 
 	mu    sync.Mutex
-	now   map[string]string
+	now   map[string]string // the settings that were applied last
 	log   strings.Builder
-	taken int
+	taken int // how often settings were applied
 }
 
 // Write appends to the recorded log.
@@ -93,6 +93,7 @@ func (f *follower) logged() string {
 	return f.log.String()
 }
 
+// newFollower returns a follower of the test's server. cacheFile is the value of Follower.Memory.
 func (w *world) follower(memory string) *follower {
 	f := &follower{t: w.t}
 	f.Follower = centre.Follower{
@@ -112,6 +113,7 @@ func (w *world) follower(memory string) *follower {
 	return f
 }
 
+// runInBackground calls Run on a goroutine that ends with the test.
 func (f *follower) run() {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	ended := make(chan struct{})
@@ -145,7 +147,7 @@ func (f *follower) awaitLog(text string) {
 	require.Eventually(f.t, func() bool { return strings.Contains(f.logged(), text) }, patience, 5*time.Millisecond, "%s", text)
 }
 
-// answered makes a request, and fails the test if the request fails. It retries only after a timeout, which a busy
+// mustSucceed makes a request, and fails the test if the request fails. It retries only after a timeout, which a busy
 // machine can cause.
 func answered(t *testing.T, request func(context.Context) error) {
 	t.Helper()

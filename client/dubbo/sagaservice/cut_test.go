@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// An answer that cannot be read does not say that the provider refused: a machine would not compensate what it has done.
+// An unreadable reply must not count as a refusal by the provider. Otherwise, the saga would not compensate work that
+// the provider may have done.
 func TestAnswersThatCannotBeRead(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -22,7 +22,7 @@ const (
 	ioException      = "java.io.IOException"
 )
 
-// wrong returns the error for a call that is invalid, for example because of its arguments.
+// invalidCall returns the error for a call that is invalid, for example because of its arguments.
 func wrong(err error) error {
 	return &saga.Exception{Class: illegalArgument, Message: err.Error(), Cause: err}
 }

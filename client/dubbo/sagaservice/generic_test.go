@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// thrower answers as Java does to generic calls over triple: with an exception as the result.
+// thrower imitates Java's reply to a generic call over triple, which has an exception as its result.
 type thrower struct{ base.BaseInvoker }
 
 func (*thrower) Invoke(_ context.Context, inv base.Invocation) result.Result {
@@ -30,7 +30,7 @@ func (*thrower) Invoke(_ context.Context, inv base.Invocation) result.Result {
 	return &result.RPCResult{}
 }
 
-// The function of a transaction gets the exception as an error, so that it returns that.
+// The filter must turn an exception in the result into an error, so that the transaction's function returns that error.
 func TestExceptionsAsResults(t *testing.T) {
 	url, err := common.NewURL("tri://127.0.0.1:1/test.thrower")
 	require.NoError(t, err)
@@ -43,7 +43,7 @@ func TestExceptionsAsResults(t *testing.T) {
 	assert.Nil(t, reply)
 }
 
-// The cluster repeats no generic call of a transaction either.
+// dubbo-go's cluster layer must not retry a generic call that is part of a transaction.
 func TestGenericCallsAreSentOnce(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {

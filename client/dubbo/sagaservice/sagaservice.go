@@ -67,9 +67,10 @@ type Config struct {
 // comes from its context, where the engine sets it from saga.Config.InvokeTimeout.
 type Invoker struct {
 	cfg Config
-	// made caches the references. It maps service names to *generic.GenericService.
+	// references caches the Dubbo references. It maps service names to *generic.GenericService.
 	made sync.Map
-	// making is a lock that is held while a reference is created, because dubbo-go does not synchronize that.
+	// createLock is held while a reference is created, because dubbo-go does not synchronize that. It is a channel, so
+	// that a waiting call can stop when its context ends.
 	making chan struct{}
 }
 
@@ -101,6 +102,7 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, notSent(fmt.Errorf("service %q: %w", r.Service, err))
 	}
+
 	types := append([]string{}, r.ParameterTypes...) // triple does not accept a nil slice.
 	answer, err := service.Invoke(withCall(ctx, r.Call), r.Method, types, args)
 	if thrown, ok := answer.(java_exception.Throwabler); ok && err == nil {
@@ -124,12 +126,14 @@ func (i *Invoker) service(ctx context.Context, name string) (*generic.GenericSer
 	if !known && options == nil {
 		return nil, wrong(fmt.Errorf("%w %q: no such reference; add it to sagaservice.Config.Services", saga.ErrNoService, name))
 	}
+
 	select {
 	case i.making <- struct{}{}:
 		defer func() { <-i.making }()
 	case <-ctx.Done():
 		return nil, notSent(fmt.Errorf("service %q: %w", name, ctx.Err()))
 	}
+	// Another call may have created the reference while this call was waiting for the lock.
 	if s, ok := i.made.Load(name); ok {
 		return s.(*generic.GenericService), nil
 	}

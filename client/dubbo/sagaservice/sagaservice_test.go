@@ -45,26 +45,26 @@ import (
 
 func TestMain(m *testing.M) {
 	testdubbo.Prepare()
-	extension.GetProtocol(constant.DubboProtocol) // dubbo-go makes them at their first use, without a lock
+	extension.GetProtocol(constant.DubboProtocol) // dubbo-go creates a protocol on first use, without a lock.
 	extension.GetProtocol(constant.TriProtocol)
 	dubbo.Register(dubbo.Config{})
 	m.Run()
 }
 
-// Order is a parameter that Java would have as a class.
+// Order is a parameter type that corresponds to a Java class.
 type Order struct {
 	Item  string
 	Count int32
 }
 
-// call is what a provider saw.
+// call records one call that a provider received.
 type call struct{ method, xid, branchType, key, compensates string }
 
-// Shop is a provider in Go that knows nothing of sagas.
+// Shop is a Go provider that has no saga-specific code.
 type Shop struct {
 	mu    sync.Mutex
 	calls []call
-	// end lets calls of Wait return.
+	// Closing end makes calls of Wait return.
 	end chan struct{}
 }
 
@@ -75,7 +75,7 @@ func (s *Shop) saw(ctx context.Context, method string) {
 	s.calls = append(s.calls, call{method, xid.FromContext(ctx), xid.BranchType(ctx), text(attachments[sagaservice.AttachmentKey]), text(attachments[sagaservice.AttachmentCompensates])})
 }
 
-// text is an attachment, which triple has in a list.
+// attachmentText returns the value of an attachment as a string. Triple wraps each value in a list.
 func text(v any) string {
 	if list, ok := v.([]string); ok && len(list) == 1 {
 		return list[0]
@@ -92,7 +92,7 @@ func (s *Shop) seen() []call {
 	return append([]call(nil), s.calls...)
 }
 
-// Reserve answers with values of several kinds.
+// Reserve returns values of several types.
 func (s *Shop) Reserve(ctx context.Context, o *Order, tags []string) (map[string]any, error) {
 	s.saw(ctx, "reserve")
 	return map[string]any{"item": o.Item, "left": 10 - o.Count, "shelves": []any{int32(1), "b"}, "tags": len(tags), "price": 2.5,
@@ -104,13 +104,13 @@ func (s *Shop) Release(ctx context.Context, item string) (bool, error) {
 	return item == "hat", nil
 }
 
-// Pay fails with an exception of the business, or with an error of Go.
+// Pay fails for some amounts, either with a business exception or with a Go error.
 func (s *Shop) Pay(ctx context.Context, money int64) (bool, error) {
 	s.saw(ctx, "pay")
 	switch {
 	case money > 100:
 		return false, &hessian2.GenericException{ExceptionClass: "com.example.NoMoney", ExceptionMessage: "100 at most"}
-	case money < -1: // the bank is away
+	case money < -1: // The provider's own call to a bank has failed.
 		return false, triple_protocol.NewError(triple_protocol.CodeUnavailable, errors.New("dial tcp: connect: connection refused"))
 	case money < 0:
 		return false, errors.New("less than nothing")
@@ -124,7 +124,7 @@ func (s *Shop) Wait(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// protocols are those of dubbo-go that have generic calls.
+// protocols returns the dubbo-go protocols that support generic calls.
 func protocols() map[string]protocol.Option {
 	return map[string]protocol.Option{constant.DubboProtocol: protocol.WithDubbo(), constant.TriProtocol: protocol.WithTriple()}
 }
@@ -133,8 +133,8 @@ func application() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "test", MetadataType: constant.RemoteMetadataStorageType}
 }
 
-// serve publishes the shop under a name and returns when it answers. dubbo-go's
-// servers end with the process.
+// serve publishes the shop as the interface iface, and waits until the server accepts connections. The server runs
+// until the process ends, like all dubbo-go servers.
 func serve(t *testing.T, name, iface, address string, shop *Shop) {
 	t.Helper()
 	_, port, err := net.SplitHostPort(address)
@@ -155,11 +155,11 @@ func serve(t *testing.T, name, iface, address string, shop *Shop) {
 
 var served atomic.Int64
 
-// fresh is an interface's name for one run: dubbo-go keeps every interface it has
+// uniqueInterface returns a new interface name for each test run, because dubbo-go keeps every interface that it has
 // served until the process ends.
 func fresh(iface string) string { return fmt.Sprint(iface, ".", served.Add(1)) }
 
-// invoker calls the service "shop" at an address.
+// invoker returns an Invoker that calls the service "shop" at the given address.
 func invoker(name, iface, address string) *sagaservice.Invoker {
 	return sagaservice.New(sagaservice.Config{
 		NewClient: func() (*client.Client, error) { return client.NewClient(client.SetClientApplication(application())) },
@@ -181,8 +181,8 @@ const order = `{"Name": "order", "StartState": "Reserve", "Version": "1", "State
  "Undo": {"Type": "CompensationTrigger", "Next": "Refused"},
  "Refused": {"Type": "Fail", "ErrorCode": "NO_MONEY"}, "End": {"Type": "Succeed"}}}`
 
-// Machines call a provider, whose exceptions lead them; the provider is in the saga's
-// transaction, and compensations tell what they undo.
+// State machines call a provider, and its exceptions select their transitions. The provider must run in the saga's
+// transaction, and each compensation must name the call that it undoes.
 func TestMachines(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {
@@ -228,8 +228,8 @@ func TestMachines(t *testing.T) {
 	}
 }
 
-// Errors have the class that machines name, say whether the provider was reached,
-// and end no later than the context.
+// An error must have the class that state machines match on, and must say whether the provider was reached. A call must
+// return no later than its context ends.
 func TestErrors(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {
@@ -271,8 +271,8 @@ func TestErrors(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 			defer cancel()
 			e = invoke(ctx, "shop", "Wait")
-			// Last of all: over dubbo the late answer breaks the connection, and dubbo-go's
-			// calls race with its making another.
+			// Release the handler last. Over the protocol dubbo, the late reply breaks the connection, and further
+			// calls would race with dubbo-go's reconnecting.
 			defer close(shop.end)
 			require.NotNil(t, e)
 			assert.True(t, e.NoAnswer, "%+v", e)

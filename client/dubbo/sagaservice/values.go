@@ -37,7 +37,7 @@ func plain(v any, depth int) (any, error) {
 	return plainOf(reflect.ValueOf(v), depth)
 }
 
-// plainOf implements plain for the types that need reflection.
+// reflectToJSONValue implements toJSONValue for the types that need reflection.
 func plainOf(r reflect.Value, depth int) (any, error) {
 	switch r.Kind() {
 	case reflect.Pointer, reflect.Interface:
@@ -66,7 +66,9 @@ func plainOf(r reflect.Value, depth int) (any, error) {
 		}
 		return list, nil
 	}
-	text, err := json.Marshal(r.Interface()) // For example, a struct that is registered as a Java class.
+
+	// Convert any other value by a round trip through JSON. An example is a struct that is registered as a Java class.
+	text, err := json.Marshal(r.Interface())
 	if err != nil {
 		return nil, err
 	}
@@ -79,6 +81,7 @@ func plainOf(r reflect.Value, depth int) (any, error) {
 	return plain(own, depth+1)
 }
 
+// mapToJSONValue implements toJSONValue for a map. Keys of any type become strings.
 func plainMap(r reflect.Value, depth int) (any, error) {
 	m := make(map[string]any, r.Len())
 	for each := r.MapRange(); each.Next(); {

@@ -11,8 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestPlain: whatever Hessian reads becomes JSON's values, or an error; nothing
-// panics.
+// Every value that Hessian decodes must become a JSON value or an error. The conversion must never panic.
 func TestPlain(t *testing.T) {
 	decimal, err := gxbig.NewDecFromString("12.50")
 	require.NoError(t, err)

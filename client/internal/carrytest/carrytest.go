@@ -115,6 +115,7 @@ var ErrRefused = errors.New("refused by the handler")
 // serve must start a service that runs handler behind the framework's filters, and return a function that calls this
 // service.
 func Run(t *testing.T, serve func(handler Func) Func) {
+	// One service handles all calls. Each call passes it the handler to run, through this channel.
 	handlers := make(chan Func, 1)
 	remote := serve(func(ctx context.Context) error { return (<-handlers)(ctx) })
 	call := func(ctx context.Context, handler Func) error {

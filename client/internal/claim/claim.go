@@ -51,6 +51,7 @@ func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 	answers := make(chan answer)
 	done := make(chan struct{})
 	defer close(done)
+
 	asked := 0
 	for f := range clients.Range {
 		// Ask all clients at once. They may be connected to different clusters, and only one cluster knows the XID.
@@ -66,6 +67,8 @@ func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 	if asked == 0 {
 		return false, errors.New("the process has no connection to the coordinator: call client.Open before it serves")
 	}
+
+	// Return the first successful reply, or all errors if every client fails.
 	var err error
 	for range asked {
 		a := <-answers

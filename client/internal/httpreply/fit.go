@@ -35,6 +35,7 @@ func Fit(receipt string, headers ...http.Header) string {
 		// If the other headers already exceed the buffer, a shorter receipt would not get the reply through the proxy.
 		return receipt
 	}
+
 	first, note, _ := strings.Cut(receipt, ",")
 	parsed, ok := ext.ParseReceipt(first)
 	if !ok {

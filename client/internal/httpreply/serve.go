@@ -43,6 +43,7 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	w.prefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
 	r = w.watchForwarding(r)
 	in.Watch(r.Context(), time.Time{})
+
 	before := maps.Clone(base.Header())
 	receipt, err := in.Run(r.Context(), func() error {
 		w.serve(next, r)
@@ -50,19 +51,23 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 		w.checkAccepted(r)
 		return nil
 	})
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.finished = true
 	failed := err != nil && w.status < http.StatusBadRequest
 	switch {
 	case w.hijacked:
+		// The handler has taken over the connection, so there is no place for a receipt.
 	case w.sent:
+		// The headers have already been sent, so the receipt goes into a trailer.
 		setReceipt(base.Header(), trailerKey, receipt)
 		if failed {
 			abort(base)
 		}
 		_ = w.writeHeld()
 	case failed:
+		// Replace the buffered reply with an error, and drop the headers that the handler has set.
 		clear(base.Header())
 		maps.Copy(base.Header(), before)
 		http.Error(base, errdoc.Strip(err.Error()), http.StatusInternalServerError)

@@ -34,25 +34,25 @@ type writer struct {
 	// in is the incoming call, and scope tracks the work of its handler.
 	in     *carry.Incoming
 	scope  *inflight.Scope
-	prefix string // prefix is the transaction's numeric ID and a space. All receipts of this transaction start with it.
-	head   bool   // head is true if the request's method is HEAD.
-	// unframed is true if the request has an unsafe method, such as POST, and came over HTTP/1.0. That protocol can end
-	// a reply by closing the connection, so the partial reply of a crashed process looks complete.
+	prefix string // receiptPrefix is the transaction's numeric ID and a space. All receipts of this transaction start with it.
+	head   bool   // isHead is true if the request's method is HEAD.
+	// unsafeHTTP10 is true if the request has an unsafe method, such as POST, and came over HTTP/1.0. That protocol can
+	// end a reply by closing the connection, so the partial reply of a crashed process looks complete.
 	unframed bool
 
 	// mu guards the fields below. It is needed because a task started with tm.Go may write while the handler returns.
 	mu       sync.Mutex
 	status   int         // status is 0 until the handler sets a status, writes or flushes.
-	explicit bool        // explicit is true if the handler set the status with WriteHeader.
-	header   http.Header // header is a snapshot of the headers, taken when the status was set.
-	length   int64       // length is the Content-Length in that snapshot, or -1.
+	explicit bool        // explicitStatus is true if the handler set the status with WriteHeader.
+	header   http.Header // headerSnapshot is a copy of the headers, taken when the status was set.
+	length   int64       // contentLength is the Content-Length in that snapshot, or -1.
 	// written counts the body bytes that the handler has written.
 	written int64
-	// held is the part of the body that has not been passed to base yet.
+	// buffered is the part of the body that has not been passed to base yet.
 	held []byte
 
-	// sent is true once the status and headers have been passed to base. hijacked is true once the handler has taken
-	// over the connection. finished is true once the handler has ended; later writes go directly to base.
+	// headerSent is true once the status and headers have been passed to base. hijacked is true once the handler has
+	// taken over the connection. finished is true once the handler has ended; later writes go directly to base.
 	sent, hijacked, finished bool
 }
 
@@ -136,10 +136,14 @@ func (w *writer) Write(p []byte) (int, error) {
 
 func (w *writer) WriteString(s string) (int, error) { return w.Write([]byte(s)) }
 
+// ReadFrom copies r to the reply through Write. The wrapper struct hides ReadFrom from io.Copy, which would otherwise
+// call it again.
 func (w *writer) ReadFrom(r io.Reader) (int64, error) { return io.Copy(struct{ io.Writer }{w}, r) }
 
 func (w *writer) Flush() { _ = w.FlushError() }
 
+// FlushError starts the reply and flushes it, unless the reply must stay buffered. http.ResponseController calls this
+// method.
 func (w *writer) FlushError() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -158,9 +162,9 @@ func (w *writer) FlushError() error {
 	return http.NewResponseController(w.base).Flush()
 }
 
-// ignoresFlush reports whether to ignore a flush and keep an unframed (HTTP/1.0) reply buffered until the handler
-// returns. This applies with the safeguard FinishedCalls, unless the handler declares that the reply is a stream.
-// nginx, which uses HTTP/1.0 by default, would buffer such a reply anyway.
+// ignoresFlush reports whether to ignore a flush, and keep the reply to an unsafe HTTP/1.0 request buffered until the
+// handler returns. This applies with the safeguard FinishedCalls, unless the handler declares that the reply is a
+// stream. nginx, which uses HTTP/1.0 by default, would buffer such a reply anyway.
 func (w *writer) ignoresFlush() bool {
 	declared := strings.HasPrefix(w.header.Get("Content-Type"), "text/event-stream") || w.header.Get("X-Accel-Buffering") == "no"
 	return w.unframed && !w.sent && !declared && w.scope.Has(preset.FinishedCalls)
@@ -188,6 +192,7 @@ func (w *writer) send(receipt string) error {
 			late[key] = values
 		}
 	}
+
 	clear(live)
 	maps.Copy(live, w.header)
 	setReceipt(live, carry.KeyReceipt, receipt)
@@ -198,6 +203,7 @@ func (w *writer) send(receipt string) error {
 	return w.writeHeld()
 }
 
+// writeBuffered passes the buffered part of the body to base. w.mu must be held.
 func (w *writer) writeHeld() (err error) {
 	if len(w.held) > 0 {
 		_, err = w.base.Write(w.held)
@@ -251,7 +257,7 @@ func (w *writer) withOptionalMethods() http.ResponseWriter {
 	return w
 }
 
-// find returns the first T among w and the writers that it wraps.
+// findWriter returns the first writer of type T among w and the writers that it wraps.
 func find[T any](w http.ResponseWriter) (T, bool) {
 	found, ok := w.(T)
 	if wrapper, wraps := w.(interface{ Unwrap() http.ResponseWriter }); wraps && !ok {

@@ -14,8 +14,8 @@ import (
 
 const (
 	rebalanceInterval = 250 * time.Millisecond
-	// handover is how long a member waits before it reads a newly assigned queue. By then the queue's previous reader
-	// has seen the same list of members and has stopped, unless its process is stalled.
+	// handoverDelay is how long a member waits before it reads a newly assigned queue. By then the queue's previous
+	// reader has seen the same list of members and has stopped, unless its process is stalled.
 	handover = 3 * rebalanceInterval
 )
 
@@ -60,9 +60,9 @@ func (t *Topic) readShared(ctx context.Context, r *reader) {
 	}
 }
 
-// assigned returns the IDs of the queues on broker b that belong to member id. Queues are assigned round-robin to the
-// sorted members. The first member depends on a hash of the broker, so that the load is spread even if the group has
-// more members than a broker has queues.
+// assignedQueues returns the IDs of the queues on broker b that belong to the member memberID. Queues are assigned
+// round-robin to the sorted members. The first member depends on a hash of the broker, so that the load is spread even
+// if the group has more members than a broker has queues.
 func assigned(b Broker, members []string, id string) (queues []int) {
 	slices.Sort(members)
 	members = slices.Compact(members) // A member that has reconnected may be listed twice.
@@ -75,7 +75,7 @@ func assigned(b Broker, members []string, id string) (queues []int) {
 	return queues
 }
 
-// join sends a heartbeat, which adds the member id to the consumer group or keeps it there. It returns the IDs of all
+// join sends a heartbeat, which adds memberID to the consumer group or keeps it there. It returns the IDs of all
 // members.
 func (q queue) join(ctx context.Context, s Subscription, id string) ([]string, error) {
 	type object = map[string]any
@@ -90,6 +90,7 @@ func (q queue) join(ctx context.Context, s Subscription, id string) ([]string, e
 	if _, err := q.call(ctx, codeHeartbeat, fields{}, heartbeat); err != nil {
 		return nil, err
 	}
+
 	answer, err := q.call(ctx, codeMembers, fields{"consumerGroup": s.Group}, nil)
 	if err != nil {
 		return nil, err

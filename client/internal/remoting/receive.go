@@ -116,8 +116,8 @@ func (r *reader) seek(ctx context.Context) error {
 	return err
 }
 
-// locate asks the broker for an offset. A new reader prefers the group's stored offset, and then the offset at the time
-// given by Rewind. In all other cases locate asks for the end of the queue.
+// queryOffset asks the broker for an offset. A new reader prefers the group's stored offset, and then the offset at the
+// time given by Rewind. In all other cases, it asks for the end of the queue.
 func (r *reader) locate(ctx context.Context) (*Command, error) {
 	if !r.started && r.shared {
 		question := fields{"consumerGroup": r.Group, "setZeroIfNotFound": "false"}
@@ -145,6 +145,7 @@ func (r *reader) next(ctx context.Context) error {
 		defer sleep.For(ctx, retryInterval)
 		return r.send(ctx, codeSend, Message{Body: []byte(Placeholder)})
 	}
+
 	next, err := strconv.ParseInt(answer.ExtFields["nextBeginOffset"], 10, 64)
 	if err != nil {
 		return err
@@ -163,12 +164,12 @@ func (r *reader) next(ctx context.Context) error {
 
 // Bits of a pull request's sysFlag field.
 const (
-	pullCommit = 1 << iota
-	pullSuspend
-	pullWithTags
+	pullCommit   = 1 << iota // The broker stores commitOffset as the group's offset.
+	pullSuspend              // The broker holds the request until it has messages.
+	pullWithTags             // The request carries the tags to filter by.
 )
 
-// await returns the response to a long poll: a pull that the broker suspends until it has messages. While it waits, it
+// longPoll makes a pull that the broker suspends until it has messages, and returns the response. While it waits, it
 // also makes an ordinary pull every pollInterval.
 func (r *reader) await(ctx context.Context) (*Command, error) {
 	offset := strconv.FormatInt(r.offset, 10)
@@ -182,6 +183,7 @@ func (r *reader) await(ctx context.Context) (*Command, error) {
 			"subscription": r.Tags, "expressionType": "TAG", "subVersion": "0",
 		}, nil, codeNoTopic, codeNoMessage, codeNoMatch, codeOffsetMoved)
 	}
+
 	var answer *Command
 	done := make(chan error, 1)
 	go func() {

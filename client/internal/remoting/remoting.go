@@ -71,6 +71,7 @@ func (b Broker) id() string {
 	return b.Address
 }
 
+// idleConn is a pooled connection, with the time at which it became idle.
 type idleConn struct {
 	net.Conn
 	since time.Time
@@ -173,6 +174,7 @@ func (b *Client) Routes(ctx context.Context, topic string) iter.Seq2[map[string]
 // codeRoute is the request code that asks a name server for a topic's brokers.
 const codeRoute = 105
 
+// route asks one name server for the topic's master brokers, and returns them by broker name.
 func (b *Client) route(ctx context.Context, server, topic string) (map[string]Broker, error) {
 	ctx, cancel := context.WithTimeout(ctx, routeInterval) // A short timeout leaves time to try the next name server.
 	defer cancel()
@@ -183,6 +185,7 @@ func (b *Client) route(ctx context.Context, server, topic string) (map[string]Br
 	if answer.Code != 0 {
 		return nil, fmt.Errorf("it answers %d: %s", answer.Code, answer.Remark)
 	}
+
 	var route struct {
 		BrokerDatas []struct {
 			BrokerName  string
@@ -196,14 +199,15 @@ func (b *Client) route(ctx context.Context, server, topic string) (map[string]Br
 	if err := json.Unmarshal(bareKey.ReplaceAll(answer.Body, []byte(`$1"$2":"`)), &route); err != nil {
 		return nil, err
 	}
+
 	_, proxied := answer.ExtFields["TRACE_ON"] // A proxy adds this field to every response, and a name server never does.
 	masters := map[string]Broker{}
 	for _, data := range route.BrokerDatas {
-		if master := data.BrokerAddrs["0"]; master != "" {
+		if master := data.BrokerAddrs["0"]; master != "" { // The master has the broker ID 0.
 			masters[data.BrokerName] = Broker{Address: master, name: data.BrokerName, proxied: proxied}
 		}
 	}
-	const writable = 2
+	const writable = 2 // the bit of Perm that allows sending
 	for _, data := range route.QueueDatas {
 		if master, ok := masters[data.BrokerName]; ok {
 			master.readQueues = data.ReadQueueNums
@@ -273,6 +277,7 @@ func (b *Client) connect(ctx context.Context, address string) (net.Conn, error) 
 	return b.dial(ctx, "tcp", address)
 }
 
+// dropIdle closes all idle connections to address.
 func (b *Client) dropIdle(address string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -293,9 +298,9 @@ func (b *Client) keep(address string, conn net.Conn) {
 	b.idle[address] = append(b.idle[address], idleConn{conn, time.Now()})
 }
 
-// signed returns the header fields with the credentials and signature that access control requires. The signature is an
-// HMAC-SHA1 over all field values, sorted by field name, followed by the body. Without credentials, signed returns
-// fields unchanged.
+// sign returns the header fields with the credentials and signature that access control requires. The signature is an
+// HMAC-SHA1 over all field values, sorted by field name, followed by the body. Without credentials, sign returns fields
+// unchanged.
 func (b *Client) signed(fields map[string]string, body []byte) map[string]string {
 	if b.credentials.AccessKey == "" || b.credentials.SecretKey == "" {
 		return fields
@@ -326,6 +331,7 @@ func exchange(conn net.Conn, request *Command) (*Command, error) {
 	if _, err := conn.Write(slices.Concat(frame, header, request.Body)); err != nil {
 		return nil, err
 	}
+
 	for {
 		var lengths [8]byte
 		if _, err := io.ReadFull(conn, lengths[:]); err != nil {

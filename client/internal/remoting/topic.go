@@ -49,11 +49,12 @@ const (
 	defaultQueues = 4
 
 	// pullTimeout is long because a broker checks its suspended pulls only every five seconds.
-	pullTimeout   = 15 * time.Second
-	sendTimeout   = 3 * time.Second
+	pullTimeout = 15 * time.Second
+	sendTimeout = 3 * time.Second
+	// routeInterval is how often a topic's route is refreshed. It is also the timeout of a request to a name server.
 	routeInterval = 5 * time.Second
 	retryInterval = 250 * time.Millisecond
-	// avoidFor is how long Send prefers other brokers after a broker has failed.
+	// brokerPenalty is how long Send prefers other brokers after a broker has failed.
 	avoidFor = 30 * time.Second
 )
 
@@ -63,11 +64,11 @@ type Topic struct {
 	client *Client
 	name   string
 	log    *slog.Logger
-	routed chan struct{} // routed is closed after the first route lookup.
+	routed chan struct{} // firstLookupDone is closed after the first route lookup.
 
 	mu       sync.Mutex
 	brokers  []Broker
-	routeErr error
+	routeErr error                // routeErr is the result of the last route lookup.
 	failedAt map[string]time.Time // failedAt holds the time of each broker's last failed send, keyed by Broker.id.
 	warnedAt time.Time
 }
@@ -94,6 +95,7 @@ func (b *Client) Topic(ctx context.Context, name string, log *slog.Logger) *Topi
 	return t
 }
 
+// updateRoute looks up the topic's brokers, and caches them. If the lookup fails, the cached brokers stay in use.
 func (t *Topic) updateRoute(ctx context.Context) error {
 	brokers, err := t.lookUp(ctx)
 	t.mu.Lock()
@@ -120,7 +122,7 @@ func (t *Topic) lookUp(ctx context.Context) (brokers []Broker, err error) {
 			if len(brokers) > 0 {
 				return brokers, nil
 			}
-			err = cmp.Or(err, failed)
+			err = cmp.Or(err, failed) // Keep the first error.
 		}
 	}
 	return nil, fmt.Errorf("no route to the topic %s (check the name servers, and create it): %w",
@@ -184,6 +186,7 @@ func (t *Topic) choose(brokers []Broker) Broker {
 	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// The cap makes all brokers without a recent failure equal, so that the shuffle decides between them.
 	healthyFor := func(b Broker) time.Duration { return min(time.Since(t.failedAt[b.id()]), avoidFor) }
 	return slices.MaxFunc(brokers, func(a, b Broker) int { return cmp.Compare(healthyFor(a), healthyFor(b)) })
 }
@@ -212,8 +215,10 @@ type queue struct {
 	id     int
 }
 
+// fields holds the header fields of a request.
 type fields = map[string]string
 
+// send stores m in the queue. code is codeSend or codeReply.
 func (q queue) send(ctx context.Context, code int, m Message) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()

@@ -19,7 +19,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeBroker is a name server and a broker whose messages are single bytes. It never wakes a suspended pull.
+// fakeBroker acts as both a name server and a broker. Each of its messages is a single byte. It never wakes a suspended
+// pull.
 type fakeBroker struct {
 	mu        sync.Mutex
 	conns     []net.Conn
@@ -27,7 +28,7 @@ type fakeBroker struct {
 	queues    map[string][]byte
 	committed map[string]string
 	received  []byte
-	// proxy makes it a proxy in front of two brokers.
+	// If proxy is true, the fake acts as a proxy in front of two brokers.
 	proxy bool
 }
 
@@ -86,7 +87,7 @@ func (b *fakeBroker) answer(conn net.Conn, r Command) (a Command, suspended bool
 	case codeRoute:
 		a.Body = []byte(`{"brokerDatas":[{"brokerName":"a","brokerAddrs":{0:"a:1"}}],
 			"queueDatas":[{"brokerName":"a","readQueueNums":4,"writeQueueNums":4,"perm":6}]}`)
-		if b.proxy { // each proxy names its own address
+		if b.proxy { // Each proxy lists its own address for all brokers.
 			a.ExtFields["TRACE_ON"] = "false"
 			a.Body = fmt.Appendf(nil, `{"brokerDatas":[{"brokerName":"a",%[1]s},{"brokerName":"b",%[1]s}],
 				"queueDatas":[{"brokerName":"a",%[2]s},{"brokerName":"b",%[2]s}]}`,
@@ -129,7 +130,7 @@ func (b *fakeBroker) subscription() Subscription {
 	}}
 }
 
-// requireSoon checks what has been received well within Dubbo's default time-out.
+// requireSoon checks the received messages after a short wait, which is well within Dubbo's default timeout.
 func (b *fakeBroker) requireSoon(t *testing.T, want ...byte) {
 	<-time.After(1500 * time.Millisecond)
 	b.mu.Lock()
@@ -161,7 +162,7 @@ func TestReceivingResumesAfterABrokerLostItsLastMessages(t *testing.T) {
 			b, topic := newFakeBroker(t, false)
 			go receive(topic, t.Context(), b.subscription())
 			require.NoError(t, topic.Send(t.Context(), Message{Body: []byte{1, 2, 3}}))
-			for range 100 { // as after a burst
+			for range 100 { // Fill the pool with idle connections, as a burst of requests would.
 				conn, _ := topic.client.dial(t.Context(), "tcp", "a:1")
 				topic.client.keep("a:1", conn)
 			}

@@ -47,7 +47,7 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 type registration struct {
 	registry *Registry
 	node     service
-	entered  bool // entered is true if a registration request may have taken effect, so that the node must be deregistered.
+	entered  bool // maybeRegistered is true if a registration request may have taken effect, so the node must be deregistered.
 	warned   bool // warned is true once the warning about another process with the same address has been logged.
 }
 
@@ -75,6 +75,7 @@ func (l *registration) register(ctx context.Context) error {
 			"Check": map[string]string{"TTL": l.registry.cfg.CheckTTL.String(), "Status": "passing", "DeregisterCriticalServiceAfter": forgetAfter},
 		},
 	}, nil)
+	// A failed request may still have taken effect, unless its error proves otherwise.
 	if !webapi.Undone(err) {
 		l.entered = true
 	}
@@ -84,7 +85,8 @@ func (l *registration) register(ctx context.Context) error {
 	return l.await(ctx, true)
 }
 
-// await waits until this process's entry is in the catalog if found is true, or until it is gone if found is false.
+// awaitCatalog waits until this process's entry is in the catalog if wantListed is true, or until it is gone if
+// wantListed is false.
 func (l *registration) await(ctx context.Context, found bool) error {
 	ctx, cancel := context.WithTimeout(ctx, catalogWait)
 	defer cancel()

@@ -57,11 +57,13 @@ func (s store) get(ctx context.Context, key string, since state) ([]kvPair, stat
 	return s.read(ctx, key, url.Values{}, since)
 }
 
-// withPrefix returns all entries whose keys have a prefix.
+// withPrefix returns all entries whose keys start with prefix.
 func (s store) withPrefix(ctx context.Context, prefix string, since state) ([]kvPair, state, error) {
 	return s.read(ctx, prefix, url.Values{"recurse": {"true"}}, since)
 }
 
+// read queries the key/value store. A missing key is not an error. Unless since is zero, the query blocks until the
+// data changes (see queryMeta).
 func (s store) read(ctx context.Context, key string, query url.Values, since state) (found []kvPair, now state, err error) {
 	now, err = s.registry.read(ctx, "/v1/kv/"+key, query, since, &found)
 	if webapi.Refused(err, http.StatusNotFound) {

@@ -29,10 +29,10 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// neighbours is set by make neighbours.
+// neighbours is the flag that "make neighbours" sets to test against a real Consul.
 var neighbours = flag.Bool("neighbours", false, "also test on a real Consul, which is compiled the first time")
 
-// anyServer is a stand-in or a real server.
+// anyServer is either a fake Consul or a real one.
 type anyServer interface {
 	namingtest.Server
 	// set writes a key of the key/value store, or deletes it if the value is empty.
@@ -109,11 +109,12 @@ func TestOnARealServer(t *testing.T) {
 	t.Run("TLS", encrypted)
 }
 
-// An unmodified coordinator of Java lists itself, and our clients have their transactions there.
+// aJavaCoordinator checks that Qiao's clients find an unmodified Java coordinator in Consul, and run transactions on
+// it.
 func aJavaCoordinator(t *testing.T) {
 	t.Parallel()
 	s := testenv.Consul(t)
-	tc := testenv.JavaTC(t, testenv.JavaTCOptions{Host: "127.0.0.2", Properties: map[string]string{ // where Consul looks after it
+	tc := testenv.JavaTC(t, testenv.JavaTCOptions{Host: "127.0.0.2", Properties: map[string]string{ // Consul's health check connects to Host.
 		"seata.registry.type": "consul", "seata.registry.consul.server-addr": s.Addr(), "seata.registry.consul.cluster": "java",
 	}})
 	r := open(t, Config{Address: s.Addr(), Cluster: "java"})
@@ -129,7 +130,8 @@ func aJavaCoordinator(t *testing.T) {
 	require.Eventually(t, func() bool { _, err := r.Resolve(t.Context()); return err != nil }, time.Minute, 20*time.Millisecond, "it has left the list")
 }
 
-// Who may not do something is told so; who may read the document, but not the keys beside it, has the document.
+// accessControl checks that a caller without a permission gets an error that says so. A caller that may read the
+// settings document, but not the individual keys, must still get the document.
 func accessControl(t *testing.T) {
 	t.Parallel()
 	const root = "11111111-2222-3333-4444-555555555555"
@@ -137,7 +139,7 @@ func accessControl(t *testing.T) {
 	as := func(token string) *Registry {
 		return open(t, Config{Address: s.Addr(), Token: token, Logger: slog.New(slog.DiscardHandler)})
 	}
-	require.Eventually(t, func() bool { // Consul knows the first token a little after its start
+	require.Eventually(t, func() bool { // Consul accepts the initial token only a moment after it has started.
 		_, err := as(root).Resolve(t.Context())
 		return strings.Contains(err.Error(), "no coordinator is listed under")
 	}, time.Minute, 20*time.Millisecond)
@@ -185,13 +187,14 @@ func encrypted(t *testing.T) {
 		_, err := testenv.Answer(t, open(t, cfg).Resolve)
 		require.ErrorContains(t, err, want)
 	}
-	// Over TLS 1.3 the refusal comes after the handshake, so the request may meet a closed connection instead of it.
+	// With TLS 1.3, the server refuses the client after the handshake. So the request may see a closed connection
+	// instead of the refusal.
 	_, err := testenv.Answer(t, open(t, Config{Address: s.Addr(), TLS: a.Source("").Lasting()}).Resolve)
 	require.Error(t, err)
 	assert.Contains(t, certs.Other{Encrypt: "use TLS", Own: "cert-file"}.Remedy(err), "set cert-file", "%v", err)
 }
 
-// What a node sends has the names of Java's registry, with a check of its own.
+// A node registers with the same names as in Java's registry, but with a TTL check.
 func TestTheEntryOfANode(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)

@@ -58,6 +58,7 @@ func (r *Registry) Close() error {
 	return nil
 }
 
+// wrap adds the agent's address and the failed action to err.
 func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("registry in Consul at %s: %s: %w", r.agent.Address, what, err)
 }
@@ -70,8 +71,8 @@ func (r *Registry) call(ctx context.Context, q webapi.Question, answer any) (htt
 	return r.agent.Ask(ctx, q, answer)
 }
 
-// state holds the metadata of a response from Consul. Passing it to the next read makes that read a blocking query,
-// which returns after a change or after pollFor. With the zero value, the read returns at once.
+// queryMeta holds the metadata of a response from Consul. Passing it to the next read makes that read a blocking query,
+// which returns after a change or after blockingQueryWait. With the zero value, the read returns at once.
 type state struct {
 	// index is the response's X-Consul-Index, which changes when the data may have changed.
 	index uint64
@@ -79,8 +80,8 @@ type state struct {
 	hidden bool
 }
 
-// read sends a GET request and decodes the response into answer. Unless since is zero, Consul holds the request until
-// the data changes or pollFor passes. read returns the state for the next query.
+// read sends a GET request and decodes the response into result. Unless since is zero, Consul holds the request until
+// the data changes or blockingQueryWait passes. read returns the metadata for the next query.
 func (r *Registry) read(ctx context.Context, path string, query url.Values, since state, answer any) (state, error) {
 	q := webapi.Question{Method: http.MethodGet, Path: path, Query: query}
 	if since.index > 0 {
@@ -95,8 +96,8 @@ func (r *Registry) read(ctx context.Context, path string, query url.Values, sinc
 	return state{max(index, 1), hidden}, err
 }
 
-// follow repeats the blocking query ask until ctx ends. It calls changed at the start, after each change of the result,
-// and after each outage.
+// follow repeats a blocking query until ctx ends. It calls changed at the start, after each change of the result, and
+// after each outage.
 func follow(ctx context.Context, changed func(), ask func(ctx context.Context, since state) (state, error)) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		for before := (state{}); ; {

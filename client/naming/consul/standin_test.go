@@ -20,26 +20,26 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// standIn does what this package asks of Consul, as 1.16.2 was seen to do it; the same suites run on the real one with
-// make neighbours.
+// standIn is a fake Consul that implements the requests of this package, with the behaviour that was observed in Consul
+// 1.16.2. "make neighbours" runs the same suites on a real Consul.
 type standIn struct {
 	t       *testing.T
 	address string
 
-	mu       sync.Mutex // held while it stands still
+	mu       sync.Mutex // held while the server is frozen
 	server   *http.Server
 	index    uint64
 	changed  chan struct{}       // closed and replaced with each change
 	services map[string]*listed  // by id
 	kv       map[string]string   // survives a Kill
-	asked    map[string][]string // bodies, by method and path
+	asked    map[string][]string // request bodies, by method and path
 }
 
 type listed struct {
 	service
 	name string
 	ttl  time.Duration
-	well time.Time // when it said so last
+	well time.Time // when the service last passed its TTL check
 	died bool
 }
 
@@ -76,10 +76,10 @@ func (s *standIn) Restart() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.server, s.index, s.changed, s.services = server, 10, make(chan struct{}), map[string]*listed{}
-	go func() { _ = server.Serve(listener) }() // until Kill
+	go func() { _ = server.Serve(listener) }() // The server runs until Kill is called.
 }
 
-// change tells who waits.
+// notifyChange increments the index, and wakes the blocking queries.
 func (s *standIn) change() {
 	s.index++
 	close(s.changed)
@@ -142,7 +142,7 @@ func (s *standIn) pass(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// await holds an answer back as Consul does.
+// await implements Consul's blocking query: it delays the response until the data changes or the wait time has passed.
 func (s *standIn) await(w http.ResponseWriter, r *http.Request) {
 	since, _ := strconv.ParseUint(r.FormValue("index"), 10, 64)
 	wait, _ := time.ParseDuration(r.FormValue("wait"))
@@ -163,7 +163,7 @@ func (s *standIn) await(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-changed:
 			continue
-		case <-time.After(100 * time.Millisecond): // to see who has died
+		case <-time.After(100 * time.Millisecond): // Check periodically for expired services.
 			continue
 		case <-late:
 		case <-r.Context().Done():

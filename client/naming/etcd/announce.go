@@ -45,6 +45,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	if err := l.register(ctx, client); err != nil {
 		return l.registry.wrap("list "+l.key, err)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	alive, err := client.KeepAlive(ctx, l.lease)
@@ -53,6 +54,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 		return l.registry.wrap("keep "+l.key, err)
 	}
 	listed()
+
 	ttl := l.registry.cfg.LeaseTTL
 	check := time.NewTicker(ttl)
 	defer check.Stop()

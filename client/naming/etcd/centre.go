@@ -82,6 +82,7 @@ func (s store) Settings(ctx context.Context) (map[string]string, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
+
 	var questions []clientv3.Op
 	for _, prefix := range centre.Prefixes {
 		questions = append(questions, clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithLimit(maxSettings)))
@@ -93,6 +94,7 @@ func (s store) Settings(ctx context.Context) (map[string]string, error) {
 	if err != nil {
 		return nil, s.registry.wrap("read the settings under "+strings.Join(centre.Prefixes, "*, ")+"*", err)
 	}
+
 	values := make(map[string]string)
 	for _, response := range found.Responses {
 		for _, kv := range response.GetResponseRange().GetKvs() {

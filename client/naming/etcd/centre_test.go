@@ -40,7 +40,8 @@ func TestCentreConformance(t *testing.T) {
 	}.Run(t)
 }
 
-// Who may read the document, but not the keys beside it, has the document; who has a wrong password is told so.
+// A user who may read the settings document, but not the individual keys, still gets the document. A wrong password
+// causes an error that says so.
 func TestCentreWithAuthentication(t *testing.T) {
 	t.Parallel()
 	s := testenv.Etcd(t)

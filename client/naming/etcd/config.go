@@ -91,6 +91,7 @@ func (cfg Config) withDefaults() (Config, error) {
 	return cfg, nil
 }
 
+// checkEndpoint returns an error unless endpoint has one of the forms that Config.Endpoints allows.
 func (cfg Config) checkEndpoint(endpoint string) error {
 	scheme, rest, found := strings.Cut(endpoint, "://")
 	if !found {

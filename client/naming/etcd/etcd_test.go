@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// patience bounds what must happen but may take long on a busy machine.
+// patience is the timeout for events that must happen, but may take long on a busy machine.
 const patience = 60 * time.Second
 
 type server struct{ *testenv.EtcdServer }
@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 
 func TestConformance(t *testing.T) { system.Run(t) }
 
-// registry opens one and closes it when the test ends.
+// registry opens a Registry, and closes it when the test ends.
 func registry(t *testing.T, s *testenv.EtcdServer, adapt ...func(*etcd.Config)) *etcd.Registry {
 	t.Helper()
 	cfg := etcd.Config{Endpoints: []string{s.Endpoint()}, LeaseTTL: 4 * time.Second, Logger: slog.New(slog.DiscardHandler)}
@@ -61,7 +61,7 @@ func registry(t *testing.T, s *testenv.EtcdServer, adapt ...func(*etcd.Config)) 
 	return r
 }
 
-// raw is etcd itself.
+// rawClient returns a plain etcd client, which bypasses this package.
 func raw(t *testing.T, s *testenv.EtcdServer) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{s.Endpoint()}, Logger: zap.NewNop()})
 	require.NoError(t, err)
@@ -83,7 +83,7 @@ func awaitChange(t *testing.T, changes chan struct{}) {
 	}
 }
 
-// The keys are those of Java Seata.
+// A node's key and value are the same as in Java Seata.
 func TestTheEntryOfANode(t *testing.T) {
 	t.Parallel()
 	s := testenv.Etcd(t)
@@ -105,7 +105,7 @@ func TestALeaseThatIsRevoked(t *testing.T) {
 	require.NoError(t, err)
 	for _, lease := range leases.Leases {
 		_, err := raw(t, s).Revoke(t.Context(), lease.ID)
-		if !errors.Is(err, rpctypes.ErrLeaseNotFound) { // else it has expired while the test stood still
+		if !errors.Is(err, rpctypes.ErrLeaseNotFound) { // The lease may have expired while the test process was stalled.
 			require.NoError(t, err)
 		}
 	}
@@ -126,10 +126,10 @@ func TestEntriesThatMakeNoSense(t *testing.T) {
 	put(t, c, "registry-seata-default-first", "10.0.0.9:8091")
 	namingtest.AwaitRefusal(t, clients, `registry-seata-default-first is "10.0.0.9:8091"`)
 
-	put(t, c, "registry-seata-default-10.0.0.1:8091", "10.0.0.1:8091\n")             // by hand
-	put(t, c, "registry-seata-default-0:0:0:0:0:0:0:1:8091", "0:0:0:0:0:0:0:1:8091") // as Java does
+	put(t, c, "registry-seata-default-10.0.0.1:8091", "10.0.0.1:8091\n")             // written by hand
+	put(t, c, "registry-seata-default-0:0:0:0:0:0:0:1:8091", "0:0:0:0:0:0:0:1:8091") // Java's format
 	put(t, c, "registry-seata-default-::1:8091", "::1:8091")                         // the same node
-	put(t, c, "registry-seata-default2-10.0.0.2:8091", "10.0.0.2:8091")              // of other clusters
+	put(t, c, "registry-seata-default2-10.0.0.2:8091", "10.0.0.2:8091")              // nodes of other clusters
 	put(t, c, "registry-seata-default-b-10.0.0.3:8091", "10.0.0.3:8091")
 	for range 3 {
 		namingtest.AwaitFound(t, clients, "10.0.0.1:8091", "[::1]:8091")

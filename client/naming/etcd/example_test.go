@@ -14,9 +14,9 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer r.Close() // after the client
+	defer r.Close() // Close the registry after the client.
 	c, err := client.Open(context.Background(), client.Config{
-		// Remember, for a start while etcd is away.
+		// Remember caches the nodes in a file, so that the service can start while etcd is down.
 		Resolver:      naming.Remember(r, "/var/lib/order/coordinators"),
 		ApplicationID: "order",
 		Preset:        2,

@@ -23,10 +23,11 @@ import (
 const keyPrefix = "registry-seata-"
 
 const (
-	// pingAfter is how long a connection may be idle before gRPC sends a keep-alive ping. etcd allows one ping every 5
-	// s.
+	// pingInterval is how long a connection may be idle before gRPC sends a keep-alive ping. etcd allows at most one
+	// ping in five seconds.
 	pingAfter = 10 * time.Second
 
+	// These are the initial and the maximum backoff with which gRPC reconnects.
 	firstDelay = 100 * time.Millisecond
 	lastDelay  = 5 * time.Second
 	// maxNodes limits the number of entries that Resolve reads.
@@ -47,12 +48,12 @@ type Registry struct {
 
 	mu     sync.Mutex
 	client *clientv3.Client
-	// invalid holds the invalid entries of the previous read, by key. They are not logged again.
+	// lastInvalid holds the invalid entries of the previous read, by key. They are not logged again.
 	invalid map[string]string
 	// revision is the revision that etcd reported last.
 	revision int64
-	// reset is closed and replaced when the revision goes backwards, which means that etcd has lost its data. Watches
-	// then restart.
+	// dataLost is closed and replaced when the revision goes backwards, which means that etcd has lost its data.
+	// Watches then restart.
 	reset chan struct{}
 }
 
@@ -106,6 +107,7 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 	if r.client != nil {
 		return r.client, nil
 	}
+
 	// The etcd client uses this context for its whole life. So the caller's ctx is linked to it only during the login.
 	login, cancel := context.WithCancel(context.Background())
 	r.cancelLogin.Store(&cancel)
@@ -114,12 +116,17 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 		return nil, ErrClosed
 	}
 	detach := context.AfterFunc(ctx, cancel)
+
 	client, err := clientv3.New(clientv3.Config{
-		Context:   login,
-		Endpoints: r.cfg.Endpoints, TLS: r.cfg.TLS,
-		Username: r.cfg.Username, Password: r.cfg.Password,
-		DialTimeout: naming.RequestWait, DialKeepAliveTime: pingAfter, DialKeepAliveTimeout: naming.RequestWait,
-		MaxUnaryRetries: 3,
+		Context:              login,
+		Endpoints:            r.cfg.Endpoints,
+		TLS:                  r.cfg.TLS,
+		Username:             r.cfg.Username,
+		Password:             r.cfg.Password,
+		DialTimeout:          naming.RequestWait,
+		DialKeepAliveTime:    pingAfter,
+		DialKeepAliveTimeout: naming.RequestWait,
+		MaxUnaryRetries:      3,
 		DialOptions: []grpc.DialOption{
 			grpc.WithChainUnaryInterceptor(failFast),
 			grpc.WithConnectParams(grpc.ConnectParams{
@@ -146,7 +153,7 @@ func failFast(ctx context.Context, method string, question, answer any, cc *grpc
 	return invoke(ctx, method, question, answer, cc, append(slices.Clip(options), grpc.WaitForReady(false))...)
 }
 
-// disconnect closes client if it is still the current one. The next call of connected creates a new client.
+// disconnect closes client if it is still the current one. The next call of getClient creates a new client.
 func (r *Registry) disconnect(client *clientv3.Client) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -156,6 +163,7 @@ func (r *Registry) disconnect(client *clientv3.Client) {
 	}
 }
 
+// wrap adds etcd's endpoints and the failed action to err.
 func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("etcd at %s: %s: %w", strings.Join(r.cfg.Endpoints, ","), what, err)
 }
@@ -173,6 +181,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 		return nil, r.wrap("read the coordinators of cluster "+r.cfg.Cluster, err)
 	}
 	r.checkRevision(answer.Header.GetRevision())
+
 	entries := make(map[string]string, len(answer.Kvs))
 	for _, kv := range answer.Kvs {
 		entries[string(kv.Key)] = string(kv.Value)
@@ -182,6 +191,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	if len(addresses) > 0 {
 		return addresses, nil
 	}
+
 	err = fmt.Errorf("no coordinator is listed under %s*: start one with registry.type etcd3 and registry.etcd3.cluster %s", r.prefix, r.cfg.Cluster)
 	for _, key := range slices.Sorted(maps.Keys(odd)) {
 		err = fmt.Errorf("%w; %s is %.100q: want host:port, and the same at the end of the key", err, key, odd[key])
@@ -190,7 +200,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 }
 
 // addresses extracts the cluster's sorted addresses from entries, which maps keys to values. It returns the invalid
-// entries in odd.
+// entries separately.
 //
 // A valid key is the prefix followed by the value. A key with extra text between the two belongs to another cluster,
 // and is ignored. For example, the prefix of cluster "default" also matches the keys of cluster "default-eu".

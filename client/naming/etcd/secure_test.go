@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// TestAuthentication: who has no permission is told so, and why.
+// A user without permission gets an error that gives the reason.
 func TestAuthentication(t *testing.T) {
 	t.Parallel()
 	s := testenv.Etcd(t)
@@ -57,17 +57,16 @@ func TestAuthentication(t *testing.T) {
 	n.AwaitListed()
 	changes := namingtest.Watch(t, r)
 	awaitChange(t, changes)
-	namingtest.AwaitFound(t, r, "10.0.0.1:8091") // on a busy machine the entry may end in between, and come again
+	namingtest.AwaitFound(t, r, "10.0.0.1:8091") // On a busy machine, the entry may expire and be registered again.
 
-	s.Kill() // the tokens that it gave are gone with it
+	s.Kill() // This invalidates the authentication tokens that etcd has issued.
 	s.Start()
 	namingtest.AwaitFound(t, r, "10.0.0.1:8091")
 	n.Leave()
 	namingtest.AwaitFound(t, r)
 }
 
-// TestTLS: both sides show a certificate; who has none, or trusts another
-// authority, is refused.
+// With mutual TLS, a client cannot connect if it has no certificate, or if it trusts a different authority.
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	a := testenv.NewAuthority(t)

@@ -37,8 +37,8 @@ type registration struct {
 	registry      *Registry
 	address, host string
 	port          int
-	process       string
-	// entered is true if a registration request may have taken effect, so that the node must be deregistered.
+	process       string // process is the random ID that this process stores under processKey.
+	// maybeRegistered is true if a registration request may have taken effect, so that the node must be deregistered.
 	entered bool
 	warned  bool // warned is true once the warning about another process with the same address has been logged.
 }
@@ -57,6 +57,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	return fmt.Errorf("renew the lease: %w", naming.Renew(ctx, l.registry.cfg.LeaseTTL/3, l.renew))
 }
 
+// register sends the node's instance to Eureka.
 func (l *registration) register(ctx context.Context) error {
 	r := l.registry
 	seconds := int(r.cfg.LeaseTTL / time.Second)
@@ -104,7 +105,7 @@ func (l *registration) deregister(ctx context.Context) error {
 		err = l.registry.call(ctx, http.MethodDelete, "/"+l.id(), nil, nil)
 	}
 	if errors.Is(err, errNotFound) {
-		return nil
+		return nil // The entry is already gone.
 	}
 	return err
 }

@@ -81,7 +81,8 @@ type peer struct {
 	header http.Header
 }
 
-// peer parses a service URL. Errors do not quote it, as it may contain a password.
+// newPeer returns the HTTP client for a service URL. Its errors do not quote the URL, because it may contain a
+// password.
 func (cfg Config) peer(serviceURL string) (peer, error) {
 	u, err := url.Parse(serviceURL)
 	if err != nil || u.Host == "" || u.RawQuery+u.Fragment != "" || strings.Contains(u.Path, "@") {
@@ -91,6 +92,7 @@ func (cfg Config) peer(serviceURL string) (peer, error) {
 	if err != nil {
 		return peer{}, err
 	}
+
 	header := http.Header{"Accept": {"application/json"}}
 	user, password := cfg.Username, cfg.Password
 	if u.User != nil {

@@ -16,13 +16,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// fake is the part of Eureka that this package uses. make neighbours runs the same suite on a real server.
+// fake implements the part of Eureka that this package uses. "make neighbours" runs the same suite on a real server.
 type fake struct {
 	t       *testing.T
 	address string
 	server  *http.Server
 
-	mu     sync.Mutex        // held while it is frozen
+	mu     sync.Mutex        // held while the server is frozen
 	leases map[string]*lease // by instance id
 }
 
@@ -67,7 +67,7 @@ func (f *fake) Restart() {
 		mux.ServeHTTP(w, r)
 	})}
 	f.server = server
-	go func() { _ = server.Serve(listener) }() // until Kill
+	go func() { _ = server.Serve(listener) }() // The server runs until Kill is called.
 }
 
 func (f *fake) register(w http.ResponseWriter, r *http.Request) {

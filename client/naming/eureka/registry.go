@@ -68,7 +68,7 @@ func (r *Registry) Close() error {
 var errNotFound = errors.New("HTTP status 404")
 
 // call sends a request about the application, trying the peers in turn until one handles it. One peer is enough,
-// because the peers replicate changes. below is the part of the path that follows /apps/<application>.
+// because the peers replicate changes. subPath is the part of the path that follows /apps/<application>.
 func (r *Registry) call(ctx context.Context, method, below string, body, answer any) error {
 	var failures error
 	first := r.preferred.Load()

@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// disk is a file that is not there while it is killed.
+// disk is a fake server that consists of one file. The file is missing while the server is killed.
 type disk struct {
 	t    *testing.T
 	path string
@@ -44,7 +44,8 @@ func TestCentreConformance(t *testing.T) {
 	}.Run(t)
 }
 
-// A part of the settings would be taken for all of them.
+// Watch must not report a file that is still being written, because a part of the settings would be mistaken for all of
+// them.
 func TestAFileIsNotReadWhileItIsWritten(t *testing.T) {
 	t.Parallel()
 	f, err := os.Create(filepath.Join(t.TempDir(), "seata.properties"))

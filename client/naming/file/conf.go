@@ -19,11 +19,12 @@ const (
 // +=, are syntax errors. A placeholder ${...} within a value is kept as text, and Settings expands it later.
 type confParser struct {
 	text string
-	// at is the offset of the next unread byte in text.
+	// pos is the offset of the next unread byte in text.
 	at     int
 	values map[string]string
 }
 
+// parseConf parses the text of a .conf file, and returns its values by dotted key.
 func parseConf(text string) (map[string]string, error) {
 	p := &confParser{text: text, values: make(map[string]string)}
 	p.space()
@@ -73,6 +74,7 @@ func (p *confParser) setting(prefix string, depth int) error {
 	if len(key) > maxKey {
 		return p.syntaxError("a key of %d bytes", len(key))
 	}
+
 	p.blank()
 	assigned := p.take('=') || p.take(':')
 	if p.space(); p.take('{') {
@@ -178,7 +180,7 @@ func (p *confParser) quoted() (string, error) {
 	return "", p.syntaxError("the closing quote is missing")
 }
 
-// list skips the rest of a list.
+// skipList skips the rest of a list. depth is the number of open brackets.
 func (p *confParser) list(depth int) error {
 	for depth > 0 {
 		p.space()
@@ -237,6 +239,7 @@ func (p *confParser) take(c byte) bool {
 	return false
 }
 
+// syntaxError returns an error that starts with the number of the current line.
 func (p *confParser) syntaxError(format string, args ...any) error {
 	line := 1 + strings.Count(p.text[:min(p.at, len(p.text))], "\n")
 	return fmt.Errorf("line %d: %s", line, fmt.Sprintf(format, args...))

@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// The configuration of a Spring Boot service of Java's.
+// This example reads the configuration file of a Java Spring Boot service.
 func Example() {
 	r, err := file.New("testdata/application.yml", "default_tx_group")
 	if err != nil {
@@ -18,6 +18,6 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(addresses) // give r to client.Open as its Resolver
+	fmt.Println(addresses) // In a service, pass r to client.Open as its Resolver.
 	// Output: [127.0.0.1:8091 tc2.internal:8092]
 }

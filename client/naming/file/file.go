@@ -109,7 +109,7 @@ func CentreSettingsAt(path, kind string, addresses ...string) (get func(key stri
 }
 
 // readSection reads a file and validates its section "registry" or "config". The section's type must be kind, and at
-// least one of the keys in addresses must be set under <section>.<kind>.
+// least one of addressKeys must be set under <section>.<kind>.
 func readSection(path, section, kind string, addresses ...string) (*Settings, error) {
 	s, err := Read(path)
 	if err != nil {
@@ -135,7 +135,7 @@ func readSection(path, section, kind string, addresses ...string) (*Settings, er
 type Settings struct {
 	path   string
 	values map[string]string
-	// local is true if the settings come from a file. Only then are placeholders expanded, because a configuration
+	// fromFile is true if the settings come from a file. Only then are placeholders expanded, because a configuration
 	// centre must not be able to read the process's environment.
 	local bool
 	// hocon is true for a .conf file, whose placeholders follow HOCON's rules instead of Spring's.
@@ -155,6 +155,7 @@ func Read(path string) (*Settings, error) {
 		return nil, err
 	}
 	s := &Settings{path: path, values: values, local: true, hocon: strings.EqualFold(filepath.Ext(path), ".conf")}
+
 	next := s.Get("config.file.name")
 	if next == "" || !strings.EqualFold(s.Get("config.type"), "file") {
 		return s, nil
@@ -166,6 +167,7 @@ func Read(path string) (*Settings, error) {
 	if next == filepath.Clean(path) {
 		return s, nil
 	}
+
 	more, err := parseFile(next)
 	if errors.Is(err, os.ErrNotExist) && s.serves() {
 		return s, nil
@@ -246,6 +248,7 @@ func (s *Settings) Cluster(group string) (string, error) {
 	if cluster != "" {
 		return cluster, s.check(key, cluster)
 	}
+
 	where := ""
 	switch kind := s.Get("config.type"); strings.ToLower(kind) {
 	case "", "file":
@@ -320,6 +323,7 @@ func parseFile(path string) (map[string]string, error) {
 	if parse == nil {
 		return nil, fmt.Errorf("%w %s: its name must end in .conf, .properties, .yml or .yaml, which tells its form", ErrConfig, path)
 	}
+
 	text, err := readFile(path)
 	if err != nil {
 		return nil, err
@@ -331,6 +335,7 @@ func parseFile(path string) (map[string]string, error) {
 	return values, nil
 }
 
+// readFile reads a regular file of at most maxSize bytes.
 func readFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -346,6 +351,7 @@ func readFile(path string) ([]byte, error) {
 	return text, nil
 }
 
+// parseText decodes the text of the named file or document, and passes it to parse.
 func parseText(name string, text []byte, parse func(string) (map[string]string, error)) (map[string]string, error) {
 	decoded, err := textfile.Decode(text)
 	if err != nil && isYAML(name) {

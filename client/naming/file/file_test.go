@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// Every form says the same, as Java reads it.
+// The same settings must give the same result in every file format, as they do in Java.
 func TestEveryFormOfSeataIsRead(t *testing.T) {
 	for _, name := range []string{"file.conf", "registry.conf", "client.properties", "application.yml", "seatago.yml"} {
 		for group, want := range map[string][]string{
@@ -45,7 +45,7 @@ func TestAFileOfAnotherRegistryIsRefused(t *testing.T) {
 	assert.Empty(t, s.Get("registry.etcd3.password"))
 }
 
-// Letter case and blanks at the end do no harm; a group's name is taken as it is otherwise.
+// Letter case and trailing blanks are ignored. Apart from its letter case, a group's name must match exactly.
 func TestKeysInAnyLetterCase(t *testing.T) {
 	path := write(t, "c.properties", "SERVICE.vgroupmapping.Default_Tx_Group = a  \r\nservice.A.GroupList = h:1; h:2 \r\n")
 	r, err := file.New(path, "")
@@ -57,7 +57,7 @@ func TestKeysInAnyLetterCase(t *testing.T) {
 	assert.ErrorContains(t, err, "service.vgroupMapping.defaulttxgroup is missing")
 }
 
-// write makes a file and returns its path.
+// write creates a temporary file and returns its path.
 func write(t *testing.T, name, text string) string {
 	path := filepath.Join(t.TempDir(), name)
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
@@ -78,8 +78,7 @@ func TestAFileThatChangesIsReadAgain(t *testing.T) {
 	assert.ErrorIs(t, err, os.ErrNotExist)
 }
 
-// A file in UTF-16 means the same; a comment in a code page does no harm, and a value in
-// one is refused.
+// A file may be in UTF-16. Text in a legacy code page is allowed in a comment, but is refused in a value.
 func TestEncodings(t *testing.T) {
 	const text = "# 集群\nservice.vgroupMapping.default_tx_group=a\nservice.a.grouplist=h:1\n"
 	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text)
@@ -97,7 +96,7 @@ func TestEncodings(t *testing.T) {
 	assert.ErrorContains(t, err, "save the file as UTF-8")
 }
 
-// A mistake names the file, the place and what is wanted.
+// The error for a mistake names the file, the place of the mistake, and the expected form.
 func TestMistakes(t *testing.T) {
 	const group = "service.vgroupMapping.default_tx_group=a\n"
 	deep := strings.Repeat("a {", 100) + strings.Repeat("}", 100)

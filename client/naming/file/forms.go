@@ -52,11 +52,12 @@ func property(line string) (key, value string, err error) {
 	end := 0
 	for end < len(line) && strings.IndexByte("=: \t\f", line[end]) < 0 {
 		if line[end] == '\\' {
-			end++
+			end++ // Skip the escaped character.
 		}
 		end++
 	}
 	end = min(end, len(line))
+
 	rest := strings.TrimLeft(line[end:], " \t\f")
 	if rest != "" && (rest[0] == '=' || rest[0] == ':') {
 		rest = strings.TrimLeft(rest[1:], " \t\f")
@@ -68,6 +69,7 @@ func property(line string) (key, value string, err error) {
 	return key, value, err
 }
 
+// unescape replaces each \uXXXX with its character, and removes the backslash from any other escape sequence.
 func unescape(text string) (string, error) {
 	var plain strings.Builder
 	for i := 0; i < len(text); i++ {
@@ -130,6 +132,7 @@ func flatten(values map[string]string, prefix string, node *yaml.Node, depth int
 	if node.Kind != yaml.MappingNode {
 		return nil
 	}
+	// The content of a mapping alternates between keys and values.
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key := node.Content[i].Value
 		if prefix != "" {

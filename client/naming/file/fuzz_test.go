@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Whatever is in a file, it is read or refused, and what is found is good.
+// Any text must be either parsed or refused, and every address that is found in it must be valid.
 func FuzzForms(f *testing.F) {
 	for _, name := range []string{"file.conf", "registry.conf", "client.properties", "application.yml"} {
 		text, err := os.ReadFile("testdata/" + name)

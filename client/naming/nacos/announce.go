@@ -46,11 +46,11 @@ func (r *Registry) announce(ctx context.Context, address string, state func(erro
 type registration struct {
 	registry *Registry
 	node     instance
-	// entered is true if the node may be registered: a registration was sent, and no deregistration has succeeded.
+	// maybeRegistered is true if a registration was sent, and no deregistration has succeeded.
 	entered   bool
 	lastError error // lastError is the most recent failure.
-	present   bool  // present is true if the address was listed in the most recent query.
-	alone     bool  // alone is true if, at some time, only this process was listed with the address.
+	present   bool  // addressListed is true if the address was listed in the most recent query.
+	alone     bool  // wasSoleOwner is true if, at some time, only this process was listed with the address.
 	warned    bool  // warned is true once the warning about another process with the same address has been logged.
 }
 
@@ -105,7 +105,7 @@ func (l *registration) register(ctx context.Context, c *connection, kind string)
 	return err
 }
 
-// errUnchanged means that await timed out before the list of instances reached the wanted state.
+// errUnchanged means that awaitOwners timed out before the list of instances reached the wanted state.
 var errUnchanged = errors.New("the list does not change")
 
 // await polls the list of instances until wanted returns true for the result of owners. It returns errUnchanged after
@@ -128,7 +128,7 @@ func (l *registration) await(ctx context.Context, c *connection, wanted func(min
 }
 
 // owners queries the instances with the node's address. It reports whether one belongs to this process (mine), and
-// whether one belongs to another process (other). It also updates l.present and l.alone.
+// whether one belongs to another process (other). It also updates l.addressListed and l.wasSoleOwner.
 func (l *registration) owners(ctx context.Context, c *connection) (mine, other bool, err error) {
 	nodes, err := l.registry.nodes(ctx, c)
 	own, _ := naming.FromSeata(l.node.String())
@@ -162,6 +162,7 @@ func (l *registration) watch(ctx context.Context, c *connection) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+
 		before := l.present
 		_, other, err := l.owners(ctx, c)
 		if err != nil {

@@ -67,6 +67,7 @@ type dataID struct {
 	Tenant string `json:"tenant"`
 }
 
+// dataID returns the identifier of the document id, in the configured namespace and group.
 func (d documents) dataID(id string) dataID {
 	tenant := d.registry.cfg.Namespace
 	if tenant == "public" { // The public namespace is sent as an empty string, as in Nacos's own clients.
@@ -75,7 +76,7 @@ func (d documents) dataID(id string) dataID {
 	return dataID{id, d.registry.documents, tenant}
 }
 
-// text reads a document over the connection from. It returns "" if the document does not exist.
+// readDocument reads a document over conn. It returns "" if the document does not exist.
 func (d documents) text(ctx context.Context, id string, from *connection) (string, error) {
 	a, err := from.call(ctx, "ConfigQueryRequest", struct {
 		dataID
@@ -151,8 +152,8 @@ func (d documents) watch(ctx context.Context, ids func() []string, changed func(
 	}
 }
 
-// listen asks Nacos to send a notification over the connection from when one of the documents changes. The request
-// contains the MD5 of each document's current text, so listen reads the documents first.
+// listen asks Nacos to send a notification over conn when one of the documents changes. The request contains the MD5 of
+// each document's current text, so listen reads the documents first.
 func (d documents) listen(ctx context.Context, ids []string, from *connection) error {
 	type known struct {
 		dataID

@@ -30,7 +30,7 @@ func TestCentreConformanceOnARealServer(t *testing.T) {
 		Put: func(t *testing.T, s centretest.Server, document string) {
 			s.(nacosServer).Do(t, http.MethodPost, "v1/cs/configs", url.Values{"dataId": {"seata.properties"}, "group": {"SEATA_GROUP"}, "content": {document}})
 		},
-		Set: func(t *testing.T, s centretest.Server, key, value string) { // as Seata's nacos-config.sh does
+		Set: func(t *testing.T, s centretest.Server, key, value string) { // Store one setting, as Seata's nacos-config.sh does.
 			method := http.MethodPost
 			parameters := url.Values{"dataId": {key}, "group": {"SEATA_GROUP"}, "content": {value}}
 			if value == "" {

@@ -55,8 +55,14 @@ func FromFile(path, group string) (Config, error) {
 	}
 	get := func(key string) string { return s.Get("registry.nacos." + key) }
 	return Config{
-		Servers: Servers(get("serverAddr")), Namespace: get("namespace"), Group: get("group"), Application: get("application"),
-		Cluster: cluster, Username: get("username"), Password: get("password"), ContextPath: get("contextPath"),
+		Servers:     Servers(get("serverAddr")),
+		Namespace:   get("namespace"),
+		Group:       get("group"),
+		Application: get("application"),
+		Cluster:     cluster,
+		Username:    get("username"),
+		Password:    get("password"),
+		ContextPath: get("contextPath"),
 	}, nil
 }
 
@@ -85,6 +91,7 @@ func (cfg Config) withDefaults() (Config, []server, error) {
 			return cfg, nil, fmt.Errorf("nacos: %s %q: want letters, digits and -_.: alone", name, *setting.value)
 		}
 	}
+
 	if (cfg.Username == "") != (cfg.Password == "") {
 		return cfg, nil, errors.New("nacos: give a username and a password, or neither")
 	}
@@ -95,6 +102,7 @@ func (cfg Config) withDefaults() (Config, []server, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
+
 	if len(cfg.Servers) == 0 {
 		return cfg, nil, errors.New("nacos: no server is given; name one such as 127.0.0.1:8848")
 	}
@@ -140,6 +148,7 @@ func (cfg Config) server(text string) (server, error) {
 	if err := naming.Check(address); err != nil {
 		return server{}, err
 	}
+
 	host, number, err := net.SplitHostPort(address)
 	if err != nil {
 		return server{}, err
@@ -148,9 +157,12 @@ func (cfg Config) server(text string) (server, error) {
 	if err != nil || port+rpcOffset > 65535 {
 		return server{}, fmt.Errorf("%q: the gRPC port is higher by %d, which would be none", text, rpcOffset)
 	}
+
 	s := server{
-		address: address, rpc: net.JoinHostPort(host, strconv.Itoa(port+rpcOffset)),
-		login: scheme + "://" + address + "/" + cfg.ContextPath, tls: cfg.TLS,
+		address: address,
+		rpc:     net.JoinHostPort(host, strconv.Itoa(port+rpcOffset)),
+		login:   scheme + "://" + address + "/" + cfg.ContextPath,
+		tls:     cfg.TLS,
 	}
 	if scheme == "https" && s.tls == nil {
 		s.tls = &tls.Config{MinVersion: tls.VersionTLS12}

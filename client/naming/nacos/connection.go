@@ -44,7 +44,7 @@ type connection struct {
 	server server
 	login  *login
 	client *grpc.ClientConn
-	from   string // from is the local IP address. It is guarded by mu.
+	from   string // localIP is the client's IP address, which every message carries. It is guarded by mu.
 	stream grpc.ClientStream
 	cancel context.CancelFunc // cancel ends the stream, which shuts down the whole connection.
 	ended  chan struct{}      // ended is closed when the connection has shut down.
@@ -52,11 +52,12 @@ type connection struct {
 	anonymous atomic.Bool
 
 	mu     sync.Mutex
-	pushed chan struct{} // pushed is closed and replaced at each change notification.
+	pushed chan struct{} // notified is closed and replaced at each change notification.
 }
 
-// dial connects to the server s. ctx limits only the handshake; the connection stays open until lifetime ends. end must
-// be the cancel function of lifetime. dial calls it on failure, and the connection calls it to shut down.
+// dial connects to the server s. ctx limits only the handshake; the connection stays open until lifetime ends.
+// endLifetime must be the cancel function of lifetime. dial calls it on failure, and the connection calls it to shut
+// down.
 func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *login) (*connection, error) {
 	c := &connection{server: s, login: l, cancel: end, ended: make(chan struct{}), pushed: make(chan struct{})}
 	secure := insecure.NewCredentials()
@@ -136,6 +137,7 @@ func (c *connection) send(kind string, body any) error {
 	return c.stream.SendMsg(p)
 }
 
+// newPayload returns a message of type kind, with body encoded as JSON.
 func (c *connection) payload(kind string, body any) (*payload, error) {
 	text, err := json.Marshal(body)
 	c.mu.Lock()
@@ -200,7 +202,7 @@ func (c *connection) close() {
 // success is the resultCode of a successful response.
 const success = 200
 
-// answer is a response from Nacos. It combines the fields that this package needs from all response types.
+// response is a response from Nacos. It combines the fields that this package needs from all response types.
 type answer struct {
 	ResultCode  int    `json:"resultCode"`
 	ErrorCode   int    `json:"errorCode"`
@@ -236,6 +238,7 @@ func (c *connection) call(ctx context.Context, kind string, question any) (answe
 		a, err := c.callWith(ctx, kind, question, token)
 		switch {
 		case a.ErrorCode != codeForbidden || c.login.username == "":
+			// Either the request was not refused, or no login is configured that could help.
 			return a, err
 		case loginErr != nil:
 			c.cancel()
@@ -243,6 +246,7 @@ func (c *connection) call(ctx context.Context, kind string, question any) (answe
 		case retried:
 			return a, err
 		}
+		// Nacos has refused the token, or needs one. Log in again, and retry.
 		c.login.forget(token)
 	}
 }
@@ -265,6 +269,7 @@ func (c *connection) callWith(ctx context.Context, kind string, question any, to
 			_ = sleep.For(ctx, retryDelay)
 		default:
 			if a.ErrorCode == codeUnregistered {
+				// Waiting for the registration has not helped, so give up the connection.
 				c.cancel()
 			}
 			return a, a.refusal()

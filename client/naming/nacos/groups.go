@@ -12,6 +12,7 @@ import (
 func (r *Registry) announceInGroups(ctx context.Context, address string, state func(error)) error {
 	groups := append([]*Registry{r}, r.moreGroups...)
 	pending := errors.New("no answer yet")
+	// states holds the latest state of each group's registration, and is guarded by mu.
 	states := slices.Repeat([]error{pending}, len(groups))
 	results := make([]error, len(groups))
 	var mu sync.Mutex

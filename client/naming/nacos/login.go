@@ -27,9 +27,9 @@ type login struct {
 	warned             sync.Once // warned ensures that a failed login is logged only once.
 
 	mu sync.Mutex
-	// current is the cached token, or "".
+	// cachedToken is "" if no token is cached.
 	current string
-	until   time.Time // until is when to renew the token, shortly before it expires.
+	until   time.Time // renewAt is when to renew the token, shortly before it expires.
 }
 
 func newLogin(cfg Config) *login {
@@ -75,6 +75,7 @@ func (l *login) token(ctx context.Context, s server) (string, error) {
 	if code != http.StatusOK || json.Unmarshal(text, &given) != nil || given.AccessToken == "" {
 		return "", fmt.Errorf("the user %q cannot log in: HTTP status %d: %.200q", l.username, code, text)
 	}
+
 	l.current = given.AccessToken
 	lifetime := time.Duration(min(given.TokenTTL, math.MaxInt32)) * time.Second
 	l.until = time.Now().Add(lifetime - lifetime/10)

@@ -26,8 +26,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// open gives each cluster a service of its own, too: in rnacos the clusters of a service cannot have nodes with
-// the same address.
+// open returns a Registry that uses a separate Nacos service for each cluster. This is needed because in rnacos, two
+// clusters of one service cannot have nodes with the same address.
 func open(address, cluster string, log *slog.Logger) (namingtest.Registry, error) {
 	return New(Config{Servers: []string{address}, Application: "tc-of-" + cluster, Cluster: cluster, Logger: log})
 }
@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 
 func TestConformance(t *testing.T) { simulated.Run(t) }
 
-// What a node sends is what nacos-client of Java sends for Seata, with metadata of its own.
+// A node sends the same registration as Java's nacos-client sends for Seata, but with additional metadata.
 func TestANodeHasTheNamesOfJava(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)
@@ -65,7 +65,7 @@ func TestANodeHasTheNamesOfJava(t *testing.T) {
 		"ephemeral": true, "clusterName": "default", "metadata": {"qiao.process": "`+request.Instance.Metadata[processKey]+`"}}}`, sent[0])
 }
 
-// A node that somebody has disabled in Nacos stays so, and the log tells of it.
+// A node that an operator has disabled in Nacos stays disabled, and a warning is logged.
 func TestADisabledNode(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)
@@ -86,7 +86,8 @@ func TestADisabledNode(t *testing.T) {
 	assert.LessOrEqual(t, sent, len(s.requests("ConnectionSetupRequest")), "again only on a connection after the node's first and the resolver's")
 }
 
-// Also a connection over which nothing is to be asked for long, as that of a server.
+// A connection sends health checks even if it has no requests for a long time, as is the case for a server's
+// connection.
 func TestAConnectionIsNeverSilent(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)
@@ -126,7 +127,7 @@ func TestTLS(t *testing.T) {
 	require.ErrorContains(t, try(s.address, nil), s.address)
 }
 
-// A token is kept until it is about to expire, or Nacos refuses it.
+// A token is cached until it is about to expire, or until Nacos refuses it.
 func TestTokens(t *testing.T) {
 	logins := 0
 	lifetime := "18000"
@@ -159,7 +160,7 @@ func TestTokens(t *testing.T) {
 	lifetime = "0"
 	assert.Equal(t, "token II", next())
 	assert.Equal(t, "token III", next())
-	lifetime = "2147483647" // as good as for ever
+	lifetime = "2147483647" // practically unlimited
 	assert.Equal(t, "token IIII", next())
 	assert.Greater(t, time.Until(l.until), 50*365*24*time.Hour)
 	l.forget("token IIII")
@@ -172,7 +173,7 @@ func TestTokens(t *testing.T) {
 	assert.NotContains(t, err.Error(), "secret")
 }
 
-// The HTTP API of a member may be away while its other port answers.
+// The HTTP API of a member may be down while its gRPC port still responds.
 func TestAMemberWhereNobodyCanLogIn(t *testing.T) {
 	t.Parallel()
 	half, whole := startStandIn(t), startStandIn(t)
@@ -183,7 +184,7 @@ func TestAMemberWhereNobodyCanLogIn(t *testing.T) {
 	api := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(`{"accessToken":"token","tokenTtl":18000}`))
 	})}
-	go func() { _ = api.Serve(listener) }() // until it is closed
+	go func() { _ = api.Serve(listener) }() // The server runs until it is closed.
 	defer api.Close()
 	r, err := New(Config{Servers: []string{half.address, whole.address}, Username: "seata", Password: "secret"})
 	require.NoError(t, err)
@@ -257,7 +258,7 @@ func TestPayload(t *testing.T) {
 	var back payload
 	require.NoError(t, codec{}.Unmarshal(text, &back))
 	assert.Equal(t, p, &back)
-	for n := range text { // whatever is cut off, it neither panics nor is taken for the whole
+	for n := range text { // A truncated message must neither cause a panic, nor be decoded as the complete message.
 		if codec.Unmarshal(codec{}, text[:n], &back) == nil {
 			assert.NotEqual(t, p, &back)
 		}
@@ -279,7 +280,7 @@ func TestALeftoverUser(t *testing.T) {
 			listener, err := net.Listen("tcp", s.address)
 			require.NoError(t, err)
 			api := &http.Server{ReadHeaderTimeout: time.Minute, Handler: login}
-			go func() { _ = api.Serve(listener) }() // until it is closed
+			go func() { _ = api.Serve(listener) }() // The server runs until it is closed.
 			defer api.Close()
 			r, err := New(Config{Servers: []string{s.address}, Username: "nacos", Password: "nacos"})
 			require.NoError(t, err)

@@ -20,15 +20,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// neighbours is set by make neighbours.
+// neighbours is the flag that "make neighbours" sets to test against a real server.
 var neighbours = flag.Bool("neighbours", false, "also test on a real server, which is compiled the first time")
 
-// nacosServer is a real server.
+// nacosServer adapts a real Nacos server for the conformance suites.
 type nacosServer struct{ *testenv.NacosServer }
 
 func (s nacosServer) Address() string { return s.Addr() }
 
-// genuine is one server, as Nacos itself takes long to start: one group of tests at a time has it.
+// realSystem returns a System whose tests share the server s, because Nacos takes long to start. Only one group of
+// tests uses the server at a time.
 func genuine(s nacosServer) namingtest.System {
 	var turn sync.Mutex
 	return namingtest.System{
@@ -44,13 +45,13 @@ func genuine(s nacosServer) namingtest.System {
 	}
 }
 
-// inService are the parameters of a node's instance in Nacos's HTTP API.
+// instanceParams returns the parameters that identify a node's instance in Nacos's HTTP API.
 func inService(application, cluster, node string) url.Values {
 	ip, port, _ := strings.Cut(node, ":")
 	return url.Values{"serviceName": {"DEFAULT_GROUP@@" + application}, "clusterName": {cluster}, "ip": {ip}, "port": {port}, "ephemeral": {"true"}}
 }
 
-// TestOnARealServer has what only a real server shows.
+// These tests check behaviour that the fake server cannot show.
 func TestOnARealServer(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")
@@ -62,7 +63,7 @@ func TestOnARealServer(t *testing.T) {
 	t.Run("users", users)
 }
 
-// TestOnPolaris: Polaris speaks the protocol of Nacos, too.
+// Polaris also speaks the protocol of Nacos, so the conformance suite runs on it too.
 func TestOnPolaris(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")
@@ -75,7 +76,8 @@ func TestOnPolaris(t *testing.T) {
 	system.Run(t)
 }
 
-// Instances that came by HTTP, as those of nacos-client 1.4, and ours are in the same list.
+// bothKindsOfClients checks that Qiao's instances appear in the same list as instances that registered over HTTP, as
+// nacos-client 1.4 does.
 func bothKindsOfClients(t *testing.T) {
 	t.Parallel()
 	s := testenv.Nacos(t, "")
@@ -90,7 +92,7 @@ func bothKindsOfClients(t *testing.T) {
 	assert.Contains(t, list, `"10.0.0.2"`)
 }
 
-// An unmodified coordinator of Java lists itself with its own nacos-client.
+// aJavaCoordinator checks that Qiao finds an unmodified Java coordinator, which registers with its own nacos-client.
 func aJavaCoordinator(t *testing.T) {
 	t.Parallel()
 	s := testenv.Nacos(t, "")
@@ -103,7 +105,8 @@ func aJavaCoordinator(t *testing.T) {
 	namingtest.AwaitFound(t, r, tc.Advertised())
 }
 
-// The stand-in's answers have the form of the real server's.
+// recordedAnswers checks that the recorded responses, which the fake server replays, have the same form as the real
+// server's.
 func recordedAnswers(t *testing.T) {
 	t.Parallel()
 	s := testenv.Nacos(t, "")
@@ -138,7 +141,7 @@ func users(t *testing.T) {
 		_, err = testenv.Answer(t, r.Resolve)
 		return err
 	}
-	require.Eventually(t, func() bool { // rnacos makes its first user a little after its start
+	require.Eventually(t, func() bool { // rnacos creates its first user only a moment after it has started.
 		return strings.Contains(try("nacos", "correct horse").Error(), "no coordinator is listed under")
 	}, time.Minute, time.Second)
 	require.ErrorContains(t, try("nacos", "wrong"), `the user "nacos" cannot log in`)

@@ -39,6 +39,7 @@ func (codec) Marshal(v any) ([]byte, error) {
 	return appendField(appendField(nil, 2, metadata), 3, appendField(nil, 2, p.body)), nil
 }
 
+// appendField appends a length-delimited field to a protobuf message.
 func appendField[T string | []byte](message []byte, number protowire.Number, value T) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(message, number, protowire.BytesType), []byte(value))
 }

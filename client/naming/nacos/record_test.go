@@ -16,7 +16,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write testdata/answers.json from a real server, with -neighbours")
 
-// record asks a real server all that this package asks, and returns the bodies of the answers.
+// record sends every kind of request that this package uses to a real server, and returns the bodies of the responses.
 func record(t *testing.T, address string) map[string]json.RawMessage {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -35,7 +35,7 @@ func record(t *testing.T, address string) map[string]json.RawMessage {
 		answers[kind] = back.body
 		return a
 	}
-	// Who has not introduced itself:
+	// Record the response to a client that has skipped the handshake.
 	stranger, err := grpc.NewClient("passthrough:///"+r.servers[0].rpc, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{})))
 	require.NoError(t, err)
 	defer stranger.Close()

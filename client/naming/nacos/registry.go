@@ -23,14 +23,14 @@ type Registry struct {
 	servers []server
 	login   *login
 	entries naming.Entries
-	// documents is the Nacos group of the configuration centre's documents. It differs from cfg.Group when no group is
-	// configured, because the two have different defaults.
+	// configGroup is the Nacos group of the configuration centre's documents. It differs from cfg.Group when no group
+	// is configured, because the two have different defaults.
 	documents string
 	// moreGroups has one Registry for each additional group, if Config.Group is a list.
 	moreGroups []*Registry
 
 	closed chan struct{}
-	once   sync.Once // once guards the closing of closed.
+	once   sync.Once // closeOnce guards the closing of closed.
 	// sharedLock is a semaphore that guards shared, the connection that Resolve, Watch and the configuration centre
 	// use.
 	sharedLock chan struct{}
@@ -114,6 +114,7 @@ func (r *Registry) place() string {
 	return strings.Join([]string{r.cfg.Namespace, r.cfg.Group, r.cfg.Application, r.cfg.Cluster}, "/")
 }
 
+// wrap adds the servers' addresses and the failed action to err.
 func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("registry in Nacos at %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
 }

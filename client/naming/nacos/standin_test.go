@@ -21,27 +21,28 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// standIn answers as Nacos does, with what a real one answered (testdata/answers.json), and keeps instances as it
-// does: one for each connection and service, until the connection ends. It knows one service, and has no delay.
+// standIn is a fake Nacos that replays responses recorded from a real server (testdata/answers.json). Like Nacos, it
+// keeps one instance for each connection and service, until the connection ends. It has only one service, and changes
+// take effect without delay.
 type standIn struct {
 	t       *testing.T
-	address string // of the HTTP API, which it has not
+	address string // the address of the HTTP API, which the fake does not serve
 	answers map[string]json.RawMessage
 	options []grpc.ServerOption
 
-	mu      sync.Mutex // held while it stands still
+	mu      sync.Mutex // held while the server is frozen
 	server  *grpc.Server
 	streams map[string]grpc.ServerStream // by the client's address
 	nodes   map[string]instance
-	hidden  bool      // all nodes, as those that somebody has disabled in the console
+	hidden  bool      // hides all nodes, as if an operator had disabled them in the console
 	guarded bool      // requests about services need a token
-	asked   []payload // all requests
+	asked   []payload // all requests that were received
 }
 
 func startStandIn(t *testing.T, options ...grpc.ServerOption) *standIn {
 	s := &standIn{t: t, address: testenv.FreePair(t, rpcOffset)}
 	s.options = append(options, grpc.ForceServerCodec(codec{}), grpc.UnknownServiceHandler(s.handle),
-		// Nacos asks a silent client whether it is there, too, by a request of its own.
+		// Nacos also probes a silent client, although it uses its own request type for that.
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Second, Timeout: 4 * time.Second}))
 	text, err := os.ReadFile("testdata/answers.json")
 	require.NoError(t, err)
@@ -63,7 +64,7 @@ func (s *standIn) Restart() {
 	listener, err := net.Listen("tcp", at.rpc)
 	require.NoError(s.t, err)
 	server := grpc.NewServer(s.options...)
-	go func() { _ = server.Serve(listener) }() // until Kill
+	go func() { _ = server.Serve(listener) }() // The server runs until Kill is called.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.server = server
@@ -71,14 +72,14 @@ func (s *standIn) Restart() {
 	s.nodes = map[string]instance{}
 }
 
-// handle serves both of Nacos's methods.
+// handle serves both gRPC methods of Nacos: the unary requests and the stream.
 func (s *standIn) handle(_ any, stream grpc.ServerStream) error {
 	client, _ := peer.FromContext(stream.Context())
 	method, _ := grpc.MethodFromServerStream(stream)
 	for {
 		var p payload
 		err := stream.RecvMsg(&p)
-		if err != nil && method == "/Request/request" { // its client has given up; the connection goes on
+		if err != nil && method == "/Request/request" { // The client has abandoned this request, but the connection stays open.
 			return nil
 		}
 		s.mu.Lock()
@@ -102,7 +103,7 @@ func (s *standIn) handle(_ any, stream grpc.ServerStream) error {
 	}
 }
 
-// change changes the nodes and tells of it.
+// change runs do, which modifies the nodes. If the number of nodes has changed, it notifies all clients.
 func (s *standIn) change(do func()) {
 	before := maps.Clone(s.nodes)
 	do()
@@ -110,7 +111,7 @@ func (s *standIn) change(do func()) {
 		return
 	}
 	for _, stream := range s.streams {
-		_ = stream.SendMsg(&payload{kind: "NotifySubscriberRequest", body: []byte(`{"requestId": "1"}`)}) // its client may have gone
+		_ = stream.SendMsg(&payload{kind: "NotifySubscriberRequest", body: []byte(`{"requestId": "1"}`)}) // The client may be gone.
 	}
 }
 
@@ -124,7 +125,7 @@ func (s *standIn) answer(client string, p payload) *payload {
 	var question struct {
 		Type     string
 		Instance instance
-		Cluster  string // whose nodes are wanted
+		Cluster  string // the cluster whose nodes are requested
 	}
 	if err := json.Unmarshal(p.body, &question); err != nil {
 		return &payload{kind: "ErrorResponse", body: []byte(`{"resultCode":500,"errorCode":502,"message":"Invalid request"}`)}
@@ -142,7 +143,8 @@ func (s *standIn) answer(client string, p payload) *payload {
 	return &payload{kind: strings.TrimSuffix(p.kind, "Request") + "Response", body: body}
 }
 
-// list puts the nodes of a cluster into an answer in the place of those that the real Nacos had, of which the first is the pattern.
+// list returns a recorded response in which the nodes are replaced with the current nodes of a cluster. The first
+// recorded node serves as the template.
 func (s *standIn) list(recorded []byte, cluster string) []byte {
 	var answer map[string]any
 	err := json.Unmarshal(recorded, &answer)
@@ -173,7 +175,7 @@ func (s *standIn) list(recorded []byte, cluster string) []byte {
 	return text
 }
 
-// remove takes a node off the list as Nacos's API may.
+// remove removes a node from the list, as an operator can do through Nacos's API.
 func (s *standIn) remove(cluster, address string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,7 +184,7 @@ func (s *standIn) remove(cluster, address string) {
 	})
 }
 
-// requests are the bodies of all requests of a kind.
+// requests returns the bodies of all received requests of a kind.
 func (s *standIn) requests(kind string) (bodies []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -26,6 +26,7 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return err
 	}
+
 	naming.Keep(ctx, state, l.keepAlive)
 	return l.deregister(ctx)
 }
@@ -34,14 +35,16 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 type registration struct {
 	registry *Registry
 	entry    entry
-	process  string
+	process  string           // processID is the random ID that the entry has under processKey.
 	groups   []string         // groups are the transaction service groups that entry currently lists.
-	at       map[*member]bool // at is the set of naming servers that may have the entry.
-	// missing lists the naming servers at which the last heartbeat failed, so that a warning is logged only when it
-	// changes.
+	at       map[*member]bool // registeredAt is the set of naming servers that may have the entry.
+	// failedServers lists the naming servers at which the last heartbeat failed, separated by commas. A warning is
+	// logged only when this list changes.
 	missing string
-	warned  bool // warned is true once the warning about another process with the same address has been logged.
-	told    bool // told is true once the warning that no group is mapped to the cluster has been logged.
+	// duplicateWarned is true once the warning about another process with the same address has been logged.
+	warned bool
+	// noGroupWarned is true once the warning that no group is mapped to the cluster has been logged.
+	told bool
 }
 
 // keepAlive sends heartbeats, and calls listed after each one, until a heartbeat fails or ctx ends.
@@ -127,8 +130,9 @@ func (l *registration) warnDuplicate(ctx context.Context, m *member) error {
 	return err
 }
 
-// owners reports whether m lists the node's address for this process (mine), and for another process (other). Entries
-// can only be queried by group. So if the node serves no group, owners assumes that the entry belongs to this process.
+// entryOwners reports whether m lists the node's address for this process (mine), and for another process (other).
+// Entries can only be queried by group. So if the node serves no group, entryOwners assumes that the entry belongs to
+// this process.
 func (l *registration) owners(ctx context.Context, m *member) (mine, other bool, err error) {
 	if len(l.groups) == 0 {
 		return true, false, nil

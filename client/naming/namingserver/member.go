@@ -60,8 +60,8 @@ type result struct {
 	Data    string `json:"data"`
 }
 
-// loggedIn returns the cached token. It logs in first if there is no token yet, or if anew is true. If no user is
-// configured, it returns "".
+// accessToken returns the cached token. It logs in first if there is no token yet, or if forceLogin is true. If no user
+// is configured, it returns "".
 func (m *member) loggedIn(ctx context.Context, anew bool) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,7 +101,7 @@ type node struct {
 func (n node) String() string { return n.Transaction.Host + ":" + strconv.Itoa(n.Transaction.Port) }
 
 // discover returns the nodes that serve a transaction service group. It also returns the term, which is the time of the
-// last change, to pass to await.
+// last change, to pass to awaitChange.
 func (m *member) discover(ctx context.Context, namespace, group string) (nodes []node, term int64, err error) {
 	var a struct {
 		Term     int64 `json:"term"`
@@ -127,8 +127,8 @@ func (m *member) discover(ctx context.Context, namespace, group string) (nodes [
 	return nodes, a.Term, err
 }
 
-// await makes a long poll. It returns when the group's nodes have changed after the term since, or when pollFor has
-// passed.
+// awaitChange makes a long poll. It returns when the group's nodes have changed after the term sinceTerm, or when
+// longPollTimeout has passed.
 func (m *member) await(ctx context.Context, group string, since int64) error {
 	err := m.call(ctx, webapi.Question{
 		Method: http.MethodPost, Path: "/naming/v1/watch", Wait: pollFor,
@@ -160,8 +160,9 @@ type entry struct {
 
 // newEntry returns a node's entry, without its groups.
 //
-// The entry's unit is named after the node's address, whereas Java uses a random name. So a restarted process replaces
-// its old entry. With a random name, the old entry would remain beside the new one.
+// A unit is the name under which a naming server stores an entry within a cluster. Here the unit is named after the
+// node's address, whereas Java uses a random name. So a restarted process replaces its old entry. With a random name,
+// the old entry would remain beside the new one.
 func newEntry(cfg Config, address, process string) (entry, error) {
 	unit, err := naming.ToSeata(address)
 	if err != nil {

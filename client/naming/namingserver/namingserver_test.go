@@ -30,7 +30,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// neighbours is set by make neighbours.
+// neighbours enables the tests against a real naming server. The command "make neighbours" sets it.
 var neighbours = flag.Bool("neighbours", false, "also test on a real naming server, which "+testenv.NamingServerVariable+" names")
 
 func groupOf(cluster string) string { return "group-of-" + cluster }
@@ -83,7 +83,8 @@ func TestOnARealServer(t *testing.T) {
 	t.Run("a Java coordinator is found", aJavaCoordinator)
 }
 
-// An unmodified coordinator of Java lists itself with the groups that it serves, and our clients have their transactions there.
+// aJavaCoordinator checks that an unmodified Java coordinator registers with the groups that it serves, and that Qiao's
+// clients find it and run their transactions on it.
 func aJavaCoordinator(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testenv.JavaTCVariable) == "" {
@@ -93,13 +94,13 @@ func aJavaCoordinator(t *testing.T) {
 	store := t.TempDir()
 	tc := testenv.ReserveJavaTC(t, testenv.JavaTCOptions{Host: "127.0.0.2", Properties: map[string]string{
 		"seata.registry.type": "seata", "seata.registry.seata.server-addr": s.Addr(), "seata.registry.seata.cluster": "java", "seata.registry.seata.namespace": "public",
-		"seata.registry.seata.heartbeat-period": "500", // the naming server forgets a node of which it has not heard for 3 s
-		// With its other settings in a file, too, 2.2.0 does not start.
+		"seata.registry.seata.heartbeat-period": "500", // The naming server removes a node after 3 s without a heartbeat.
+		// Seata 2.2.0 does not start if its other settings are in a file too, so use ZooKeeper for them.
 		"seata.config.type": "zk", "seata.config.zk.server-addr": testenv.ZooKeeper(t).Addr(), "store.mode": "file", "store.file.dir": store,
 	}})
 	_, port, err := net.SplitHostPort(tc.Address())
 	require.NoError(t, err)
-	groups := filepath.Join(store, port, "vgroup_mapping.json") // as the naming server has it written
+	groups := filepath.Join(store, port, "vgroup_mapping.json") // The coordinator writes this file when the naming server maps a group to it.
 	require.NoError(t, os.MkdirAll(filepath.Dir(groups), 0o700))
 	require.NoError(t, os.WriteFile(groups, []byte(`{"orders": null}`), 0o600))
 	tc.Restart()
@@ -116,8 +117,8 @@ func aJavaCoordinator(t *testing.T) {
 	require.Eventually(t, func() bool { _, err := r.Resolve(t.Context()); return err != nil }, time.Minute, 20*time.Millisecond, "it has left the list")
 }
 
-// What a node sends has the names of Java's org.apache.seata.common.metadata.namingserver.Instance, and its groups are
-// those that the cluster has at the time.
+// A node's entry must have the field names of Java's org.apache.seata.common.metadata.namingserver.Instance, and must
+// list the groups that are currently mapped to the cluster.
 func TestTheEntryOfANode(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)
@@ -145,7 +146,8 @@ func TestTheEntryOfANode(t *testing.T) {
 	assert.Greater(t, s.registered()[0].Term, before)
 }
 
-// Naming servers know nothing of each other: a node is at all that there are, and any of them will do.
+// Naming servers do not share their data. So a node must register with every reachable server, and a client must be
+// able to use any of them.
 func TestSeveralServers(t *testing.T) {
 	t.Parallel()
 	one, two := startStandIn(t), startStandIn(t)
@@ -189,19 +191,19 @@ func TestUsers(t *testing.T) {
 
 	r := open(t, Config{Servers: []string{s.address}, Username: "seata", Password: "secret"})
 	began := time.Now()
-	repeated := func() float64 { return float64(time.Since(began) / naming.RequestWait) } // logins whose answer came too late
+	repeated := func() float64 { return float64(time.Since(began) / naming.RequestWait) } // Allow for logins that timed out and were repeated.
 	for range 3 {
 		_, err = testenv.Answer(t, r.Resolve)
 		require.ErrorContains(t, err, "no coordinator is listed under")
 	}
 	assert.InDelta(t, 1, s.logins.Load(), repeated())
-	s.logins.Store(7) // the token has expired
+	s.logins.Store(7) // This invalidates the client's token, as if it had expired.
 	_, err = testenv.Answer(t, r.Resolve)
 	require.ErrorContains(t, err, "no coordinator is listed under")
 	assert.InDelta(t, 8, s.logins.Load(), repeated())
 }
 
-// Whoever connects with TLS to a server without, or the other way around, is told so.
+// If a client uses TLS and the server does not, or the other way around, the error must say so.
 func TestTLS(t *testing.T) {
 	t.Parallel()
 	authority := testenv.NewAuthority(t)

@@ -91,6 +91,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, r.wrap("resolve", err)
 	}
+	// Naming servers do not share their data, so ask the next one if a server fails or knows no node.
 	var trouble error
 	for _, m := range r.shuffled() {
 		nodes, _, err := m.discover(ctx, r.cfg.Namespace, group)

@@ -20,19 +20,19 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// standIn does what Seata's naming server 2.2.0 was seen to do. Its paths and answers are the real one's, which the same
-// suite tests with make neighbours.
+// fakeServer imitates the observed behaviour of Seata's naming server 2.2.0, with the same paths and responses. The
+// command "make neighbours" runs the same conformance suite against the real server.
 type standIn struct {
 	t       *testing.T
 	address string
-	// lifetime is how long it lists a node of which it hears nothing.
+	// entryTTL is how long a node stays listed without a heartbeat.
 	lifetime time.Duration
-	password string // if not empty, of the user "seata"
+	password string // If password is not empty, clients must log in with it as the user "seata".
 	logins   atomic.Int64
 
-	mu     sync.Mutex // held while it stands still
+	mu     sync.Mutex // Freeze holds mu, which blocks the requests.
 	server *http.Server
-	nodes  map[string]listed // by namespace, cluster and unit
+	nodes  map[string]listed // The key consists of the namespace, the cluster and the unit.
 	groups map[string]*served
 }
 
@@ -41,14 +41,15 @@ type listed struct {
 	heard time.Time
 }
 
-// served is what is known of a transaction group.
+// groupState holds the cluster that serves a transaction service group, and the term of the group's last change.
 type served struct {
 	cluster string
 	term    int64
-	changed chan struct{} // closed and replaced with each change
+	changed chan struct{} // changed is closed and replaced at each change.
 }
 
-// startStandIn starts one that forgets no node, however long that is silent on a busy machine.
+// startFakeServer starts a server whose entries do not expire during a test, even if a busy machine delays the
+// heartbeats.
 func startStandIn(t *testing.T) *standIn { return startForgetful(t, time.Hour) }
 
 func startForgetful(t *testing.T, lifetime time.Duration) *standIn {
@@ -77,7 +78,7 @@ func (s *standIn) Restart() {
 	mux.HandleFunc("GET /naming/v1/discovery", s.allowed(s.discovery))
 	mux.HandleFunc("POST /naming/v1/watch", s.allowed(s.watch))
 	s.server = &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
-	go func(server *http.Server) { _ = server.Serve(listener) }(s.server) // until Kill
+	go func(server *http.Server) { _ = server.Serve(listener) }(s.server) // Serve runs until Kill.
 }
 
 func (s *standIn) login(w http.ResponseWriter, r *http.Request) {
@@ -113,7 +114,7 @@ func (s *standIn) group(name string) *served {
 	return s.groups[name]
 }
 
-// change tells who watches the groups of a node.
+// notifyChange updates the groups that the node's entry lists, and wakes their watchers.
 func (s *standIn) change(e entry, term int64) {
 	groups, _ := e.Metadata["vGroup"].(map[string]any)
 	for name := range groups {
@@ -125,7 +126,7 @@ func (s *standIn) change(e entry, term int64) {
 	}
 }
 
-// forget does what the real one does periodically.
+// removeExpired removes the nodes whose heartbeats have stopped. The real server does this periodically.
 func (s *standIn) forget() {
 	for at, n := range s.nodes {
 		if time.Since(n.heard) > s.lifetime {
@@ -213,12 +214,12 @@ func (s *standIn) watch(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// registered are the entries, sorted by their units.
+// registered returns the current entries, sorted by port.
 func (s *standIn) registered() (entries []entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, n := range s.nodes {
-		n.Metadata = maps.Clone(n.Metadata) // the caller may change it
+		n.Metadata = maps.Clone(n.Metadata) // The caller may modify the map.
 		entries = append(entries, n.entry)
 	}
 	slices.SortFunc(entries, func(a, b entry) int { return a.Transaction.Port - b.Transaction.Port })

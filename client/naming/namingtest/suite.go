@@ -152,6 +152,7 @@ func (w *world) open(log *slog.Logger) Registry {
 	return r
 }
 
+// newRegistry opens a Registry that discards its log. It is closed when the test ends.
 func (w *world) registry() Registry {
 	w.t.Helper()
 	return w.open(slog.New(slog.DiscardHandler))
@@ -190,7 +191,7 @@ func (n *Node) Stop() error {
 	n.cancel()
 	err, first := <-n.ended
 	if first {
-		close(n.ended)
+		close(n.ended) // Later calls then receive nil instead of blocking.
 	}
 	return err
 }
@@ -208,7 +209,7 @@ func (n *Node) Leave() bool {
 	return err == nil
 }
 
-// last returns the most recently reported state. any is false if no state has been reported yet.
+// lastState returns the most recently reported state. reported is false if no state has been reported yet.
 func (n *Node) last() (state error, any bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -331,6 +332,8 @@ func nodesComeAndGo(t *testing.T, w *world) {
 	awaitTold(t, clients, changes, six)
 	second.Leave()
 	AwaitFound(t, clients)
+
+	// Announce must not report "listed" (nil) twice in a row. first.states[i] is the state before state.
 	for i, state := range first.states[1:] {
 		assert.False(t, state == nil && first.states[i] == nil, "a node hears once that it is listed")
 	}
@@ -344,7 +347,7 @@ func (w *world) process(address string) *exec.Cmd {
 	child.SysProcAttr = dieWithParent()
 	require.NoError(w.t, child.Start())
 	w.t.Cleanup(func() {
-		_ = child.Process.Kill() // fails only when it has ended
+		_ = child.Process.Kill() // Kill fails only if the process has already exited.
 		_ = child.Wait()
 	})
 	return child
@@ -417,6 +420,7 @@ func twoNodesWithOneAddress(t *testing.T, w *world) {
 	assert.Empty(t, warnings)
 }
 
+// anEntryIsRemoved checks that a running node registers again after an operator has deleted its entry.
 func anEntryIsRemoved(t *testing.T, w *world) {
 	clients := w.registry()
 	w.announce(w.registry(), one).AwaitListed()
@@ -424,6 +428,8 @@ func anEntryIsRemoved(t *testing.T, w *world) {
 	AwaitFound(t, clients, one)
 }
 
+// serverDownAtStart checks that nodes and watchers that start while the server is down report errors, and recover once
+// the server is up.
 func awayAtTheStart(t *testing.T, w *world) {
 	w.server.Kill()
 	clients := w.registry()
@@ -444,8 +450,8 @@ func killed(t *testing.T, w *world) { comesBack(t, w, func() {}) }
 
 func forgetful(t *testing.T, w *world) { comesBack(t, w, w.server.Forget) }
 
-// comesBack kills the server, calls meanwhile, and restarts the server. Whatever data the server has lost, nodes must
-// be listed again and watchers must be notified of changes.
+// checkRecovery kills the server, calls whileDown, and restarts the server. Whatever data the server has lost, nodes
+// must be listed again and watchers must be notified of changes.
 func comesBack(t *testing.T, w *world, meanwhile func()) {
 	clients, own := w.registry(), w.registry()
 	n := w.announce(own, one)
@@ -490,6 +496,7 @@ func silent(t *testing.T, w *world) {
 	AwaitFound(t, clients)
 }
 
+// registryIsClosed checks that Close may be called twice, and how Resolve and Announce behave afterwards.
 func closed(t *testing.T, w *world) {
 	r := w.registry()
 	require.Error(t, func() error { _, err := r.Resolve(t.Context()); return err }())

@@ -28,11 +28,15 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 type registration struct {
 	registry *Registry
 	// entry is the node's address in Seata's format.
-	entry      string
-	value      string // value is the key's value. As in Java, it distinguishes processes.
-	listed     bool   // listed is true if the key has been written at least once.
-	warned     bool   // warned is true once the warning about another process with the same address has been logged.
-	hashWarned bool   // hashWarned is true once a failure to write the legacy hash (see hash.go) has been logged.
+	entry string
+	// processID is the key's value. As in Java, it distinguishes processes.
+	value string
+	// everListed is true if the key has been written at least once.
+	listed bool
+	// duplicateWarned is true once the warning about another process with the same address has been logged.
+	warned bool
+	// hashWarned is true once a failure to write the legacy hash (see hash.go) has been logged.
+	hashWarned bool
 }
 
 func (l *registration) key() string { return l.registry.prefix + l.entry }

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 
 func TestConformance(t *testing.T) { system.Run(t) }
 
-// The keys are those of Java Seata, and what it writes is understood.
+// The Registry must use the same keys as Java Seata, and must understand the entries that Java writes.
 func TestEntries(t *testing.T) {
 	t.Parallel()
 	s := testenv.Redis(t)
@@ -57,7 +57,8 @@ func TestEntries(t *testing.T) {
 	assert.Equal(t, 1, strings.Count(log.String(), "ignoring an entry"), "%s", log.String())
 }
 
-// Redis says nothing of a key that expires, so it must not do so unseen.
+// Redis publishes no message when a key expires. So Watch must notice by polling that a key is gone, even if the key
+// disappears just as the watch begins.
 func TestAnEntryThatGoesWhileTheWatchBegins(t *testing.T) {
 	t.Parallel()
 	s := testenv.Redis(t)

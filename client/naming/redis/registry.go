@@ -17,7 +17,7 @@ import (
 const (
 	// keyPrefix is the prefix of all keys in Seata's registry.
 	keyPrefix = "registry.redis."
-	// lifetime is the TTL of a node's key, and refresh is how often the node rewrites the key. Java uses the same
+	// keyTTL is the TTL of a node's key, and refreshInterval is how often the node rewrites the key. Java uses the same
 	// values.
 	lifetime = 5 * time.Second
 	refresh  = 2 * time.Second

@@ -40,8 +40,8 @@ type Server struct {
 }
 
 // New returns a client for the server at address, which is host:port, http://host:port or https://host:port. An address
-// without a scheme uses TLS if secure is not nil. If secure is nil, an https:// address uses the system's certificate
-// authorities.
+// without a scheme uses TLS if tlsConfig is not nil. If tlsConfig is nil, an https:// address uses the system's
+// certificate authorities.
 func New(address string, secure *tls.Config) (*Server, error) {
 	scheme, host, found := strings.Cut(strings.TrimSuffix(address, "/"), "://")
 	if !found {
@@ -123,7 +123,8 @@ func (s *Server) Ask(ctx context.Context, q Question, answer any) (http.Header, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, q.Wait+naming.RequestWait)
 	defer cancel()
-	go func() { // The goroutine exits when ctx ends.
+	// Cancel the request if the Server is closed. The goroutine exits when ctx ends.
+	go func() {
 		select {
 		case <-s.closed:
 			cancel()

@@ -126,6 +126,7 @@ func (s controlPlane) dial(alive keepalive.ClientParameters) (conn *grpc.ClientC
 			free()
 		}
 	}()
+
 	c, err := s.channelCredential()
 	if err != nil {
 		return nil, nil, err
@@ -139,6 +140,7 @@ func (s controlPlane) dial(alive keepalive.ClientParameters) (conn *grpc.ClientC
 		grpc.WithCredentialsBundle(bundle), grpc.WithKeepaliveParams(alive), grpc.WithDisableServiceConfig(),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectWait}),
 	}
+
 	for _, c := range s.CallCreds {
 		kind := bootstrap.GetCallCredentials(c.Type)
 		if kind == nil {

@@ -13,7 +13,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer r.Close() // after the client
+	defer r.Close() // Deferred calls run in reverse order, so the client is closed first.
 	c, err := client.Open(context.Background(), client.Config{Resolver: r, ApplicationID: "order", Preset: 2})
 	if err != nil {
 		log.Fatal(err)

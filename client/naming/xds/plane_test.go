@@ -26,23 +26,24 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// plane is a control plane: go-control-plane's server, which the test tells what Kubernetes would tell Istio's.
+// fakeControlPlane is an xDS control plane, built on go-control-plane's server. The test supplies the endpoints that
+// Istio's control plane would learn from Kubernetes.
 type plane struct {
 	t         *testing.T
 	address   string
-	bootstrap string // a file
+	bootstrap string // bootstrap is the path of a bootstrap file that points to this control plane.
 	options   []grpc.ServerOption
-	mute      atomic.Bool // it hangs
+	mute      atomic.Bool // While frozen is true, the server sends nothing.
 
 	mu      sync.Mutex
 	server  *grpc.Server
 	cache   *cache.LinearCache
-	nodes   map[string]map[string]int // how often each is listed, by cluster
-	down    chan struct{}             // closed by Kill
+	nodes   map[string]map[string]int // nodes counts the active announcements, by cluster and then by node.
+	down    chan struct{}             // Kill closes down.
 	clients []*Registry
 }
 
-// planes are those that run, by address.
+// planesByAddress holds the control planes that the tests have created.
 var planes sync.Map
 
 func startPlane(t *testing.T, options ...grpc.ServerOption) *plane {
@@ -51,7 +52,7 @@ func startPlane(t *testing.T, options ...grpc.ServerOption) *plane {
 	return p
 }
 
-// newPlane returns one that does not run yet.
+// newPlane returns a control plane that has not been started yet.
 func newPlane(t *testing.T, options ...grpc.ServerOption) *plane {
 	p := &plane{t: t, address: testenv.FreeAddress(t), options: options}
 	p.bootstrap = writeBootstrap(t, fmt.Sprintf(`{"server_uri": %q, "channel_creds": [{"type": "insecure"}]}`, p.address))
@@ -60,7 +61,7 @@ func newPlane(t *testing.T, options ...grpc.ServerOption) *plane {
 	return p
 }
 
-// writeBootstrap returns the path of a bootstrap file with these servers.
+// writeBootstrap writes a bootstrap file whose xds_servers list has the given JSON elements, and returns its path.
 func writeBootstrap(t *testing.T, servers string) string {
 	path := filepath.Join(t.TempDir(), "bootstrap.json")
 	text := `{"xds_servers": [` + servers + `], "node": {"id": "sidecar~10.0.0.9~order.shop~shop.svc.cluster.local", "metadata": {"GENERATOR": "grpc"}}}`
@@ -69,7 +70,7 @@ func writeBootstrap(t *testing.T, servers string) string {
 }
 
 func (p *plane) Address() string { return p.address }
-func (p *plane) Forget()         {} // it keeps nothing over a Kill
+func (p *plane) Forget()         {} // Kill has already discarded all data.
 func (p *plane) Freeze()         { p.mute.Store(true) }
 func (p *plane) Thaw()           { p.mute.Store(false) }
 
@@ -81,7 +82,7 @@ func (p *plane) Restart() {
 	})
 }
 
-// serve runs a server with what register gives it, until Kill.
+// serve runs a gRPC server until Kill. The register callback adds the server's services.
 func (p *plane) serve(register func(*grpc.Server)) {
 	listener, err := net.Listen("tcp", p.address)
 	require.NoError(p.t, err)
@@ -94,7 +95,7 @@ func (p *plane) serve(register func(*grpc.Server)) {
 	go func() { _ = s.Serve(quiet{listener, &p.mute}) }()
 }
 
-// Kill returns when all clients have read that their connections are gone.
+// Kill stops the server, and waits until all clients have noticed that their connections are closed.
 func (p *plane) Kill() {
 	p.mu.Lock()
 	if p.server == nil {
@@ -111,7 +112,7 @@ func (p *plane) Kill() {
 	}
 }
 
-// open returns a client of the control plane.
+// open returns a Registry that uses this control plane.
 func (p *plane) open(cfg Config) (*Registry, error) {
 	cfg.Bootstrap = p.bootstrap
 	r, err := New(cfg)
@@ -123,12 +124,13 @@ func (p *plane) open(cfg Config) (*Registry, error) {
 	return r, err
 }
 
-// set has a cluster consist of these endpoints.
+// setEndpoints replaces the endpoints of a cluster.
 func (p *plane) set(cluster string, places ...*endpoint.LocalityLbEndpoints) {
 	require.NoError(p.t, p.cache.UpdateResource(cluster, &endpoint.ClusterLoadAssignment{ClusterName: cluster, Endpoints: places}))
 }
 
-// count adds n to the number of those who list a node.
+// addAnnouncements adds n, which may be negative, to the node's number of announcements. It then publishes all nodes
+// that still have an announcement as the cluster's endpoints.
 func (p *plane) count(cluster, node string, n int) {
 	if p.nodes[cluster] == nil {
 		p.nodes[cluster] = map[string]int{}
@@ -142,7 +144,7 @@ func (p *plane) count(cluster, node string, n int) {
 	p.set(cluster, place)
 }
 
-// list lists a node until ctx ends or the control plane is killed.
+// keepListed keeps a node among the cluster's endpoints until ctx ends or the control plane is killed.
 func (p *plane) list(ctx context.Context, cluster, node string, listed func()) error {
 	p.mu.Lock()
 	if p.server == nil {
@@ -166,7 +168,7 @@ func (p *plane) list(ctx context.Context, cluster, node string, listed func()) e
 	}
 }
 
-// at is an endpoint.
+// lbEndpoint returns an xDS endpoint for the address node, with the given health status.
 func at(node string, health core.HealthStatus) *endpoint.LbEndpoint {
 	host, port, _ := net.SplitHostPort(node)
 	number, _ := strconv.ParseUint(port, 10, 16)
@@ -176,7 +178,8 @@ func at(node string, health core.HealthStatus) *endpoint.LbEndpoint {
 	}}}
 }
 
-// member is a client, and stands for Kubernetes, which lists a coordinator as long as it is ready.
+// announcingRegistry adds Announce to a Registry, for the conformance suite. Announce plays the role of Kubernetes,
+// which lists a coordinator as long as it is ready.
 type member struct {
 	*Registry
 	plane *plane
@@ -190,7 +193,7 @@ func (m member) Announce(ctx context.Context, address string, state func(error))
 	return nil
 }
 
-// quiet are connections over which nothing is sent while the server hangs.
+// freezableListener accepts connections that discard all writes while the server is frozen.
 type quiet struct {
 	net.Listener
 	mute *atomic.Bool

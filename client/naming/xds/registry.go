@@ -47,7 +47,7 @@ type Registry struct {
 	entries naming.Entries
 	alive   keepalive.ClientParameters
 
-	// begin starts the background goroutine on its first call. end stops the goroutine.
+	// start starts the background goroutine on its first call. stop stops the goroutine.
 	begin   func()
 	end     context.CancelFunc
 	running sync.WaitGroup
@@ -63,7 +63,7 @@ type snapshot struct {
 	settled   bool
 	addresses []string
 	err       error
-	// answers counts the successful results so far. Watch reports a change when it increases.
+	// version counts the successful results so far. Watch reports a change when it increases.
 	answers int
 	// changed is closed when another snapshot replaces this one.
 	changed chan struct{}
@@ -117,7 +117,7 @@ func (r *Registry) follow(ctx context.Context) {
 		if answered {
 			// Control planes close streams from time to time, so this is not an error. Resolve waits for the next
 			// stream's response.
-			attempt = -1
+			attempt = -1 // The loop's increment makes this 0, which resets the backoff and selects the first control plane.
 			r.update(snapshot{})
 		} else {
 			r.update(snapshot{settled: true, err: fmt.Errorf("control plane %s: %w", server.URI, remedies.Explain(err))})
@@ -133,7 +133,8 @@ func (r *Registry) update(k snapshot) {
 	r.replace(k)
 }
 
-// replace installs k as the current snapshot, and wakes the goroutines that wait for a change. r.mu must be held.
+// replaceLocked installs next as the current snapshot, and wakes the goroutines that wait for a change. r.mu must be
+// held.
 func (r *Registry) replace(k snapshot) {
 	k.answers = r.known.answers
 	k.changed = make(chan struct{})

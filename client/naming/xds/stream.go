@@ -43,6 +43,7 @@ func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bo
 	question := &discovery.DiscoveryRequest{Node: r.node, TypeUrl: endpoints, ResourceNames: []string{r.cluster}}
 	silence := time.AfterFunc(answerWait, r.silent)
 	defer silence.Stop()
+
 	for {
 		if err := s.Send(question); err != nil && !errors.Is(err, io.EOF) {
 			// io.EOF is ignored here, because the Recv below then returns the actual error.
@@ -52,6 +53,7 @@ func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bo
 		if err != nil {
 			return answered, unwrapStatus(err)
 		}
+
 		// The next request acknowledges or rejects this response, and waits for another.
 		question = &discovery.DiscoveryRequest{
 			TypeUrl: endpoints, ResourceNames: question.ResourceNames, VersionInfo: question.VersionInfo, ResponseNonce: answer.Nonce,
@@ -85,8 +87,8 @@ func unwrapStatus(err error) error {
 	}
 }
 
-// read extracts the addresses of the cluster's usable endpoints, whose health status is healthy or unknown. listed is
-// false if the response does not contain the cluster.
+// readEndpoints extracts the addresses of the cluster's usable endpoints, whose health status is healthy or unknown.
+// hasCluster is false if the response does not contain the cluster.
 func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string, listed bool, err error) {
 	for _, resource := range answer.Resources {
 		if resource.TypeUrl != endpoints {

@@ -71,7 +71,7 @@ func TestWhichEndpointsAreUsed(t *testing.T) {
 		&endpoint.LocalityLbEndpoints{Priority: 1, LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY), at("[2001:db8::7]:8091", core.HealthStatus_HEALTHY)}})
 	namingtest.AwaitFound(t, r, one, two, "[2001:db8::7]:8091")
 
-	// That a control plane names the cluster no more says nothing about its endpoints.
+	// A response that no longer names the cluster says nothing about its endpoints, so it must be ignored.
 	changes := namingtest.Watch(t, r)
 	<-changes
 	require.NoError(t, p.cache.DeleteResource(cluster))
@@ -87,7 +87,7 @@ func TestAControlPlaneThatHangs(t *testing.T) {
 	p := startPlane(t)
 	p.set(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY)}})
 	r := open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap})
-	r.alive.Time, r.alive.Timeout = 10*time.Second, 100*time.Millisecond // gRPC takes no shorter time
+	r.alive.Time, r.alive.Timeout = 10*time.Second, 100*time.Millisecond // gRPC's minimum ping interval is 10 s.
 	namingtest.AwaitFound(t, r, one)
 	leaving := open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap})
 	namingtest.AwaitFound(t, leaving, one)
@@ -100,7 +100,8 @@ func TestAControlPlaneThatHangs(t *testing.T) {
 	namingtest.AwaitFound(t, r, one)
 }
 
-// A bootstrap file may name several control planes, with TLS and a token as Istio's at its port 15012.
+// A bootstrap file may name several control planes, which are tried in order. Here the second control plane requires
+// TLS and a token, as Istio's does on port 15012.
 func TestTheNextControlPlaneWithTLSAndToken(t *testing.T) {
 	t.Parallel()
 	a := testenv.NewAuthority(t)
@@ -126,7 +127,7 @@ func TestTheNextControlPlaneWithTLSAndToken(t *testing.T) {
 	}
 	namingtest.AwaitFound(t, open(t, Config{Cluster: cluster, Bootstrap: withToken(fmt.Sprintf(`{"type": "jwt_token_file", "config": {"jwt_token_file": %q}}`, file))}), one)
 	r := open(t, Config{Cluster: cluster, Bootstrap: withToken("")})
-	seen := map[bool]string{} // by whether the control plane is there
+	seen := map[bool]string{} // The key is true for an error from the running control plane.
 	require.Eventually(t, func() bool {
 		_, err := r.Resolve(t.Context())
 		seen[bytes.Contains([]byte(err.Error()), []byte(p.address))] = err.Error()
@@ -138,7 +139,7 @@ func TestTheNextControlPlaneWithTLSAndToken(t *testing.T) {
 	assert.ErrorContains(t, err, "give it the type tls in channel_creds")
 }
 
-// Credentials that cannot be made are an error like others, not the end of the service.
+// If the credentials cannot be built, Resolve must return an ordinary error. The service must not crash.
 func TestCredentialsThatMakeNoSense(t *testing.T) {
 	t.Parallel()
 	for credentials, want := range map[string]string{
@@ -151,7 +152,8 @@ func TestCredentialsThatMakeNoSense(t *testing.T) {
 	}
 }
 
-// garbler answers first with something that is no cluster.
+// garbler is a control plane that sends one valid response and then two invalid ones. It passes the client's last
+// request to the channel refusal.
 type garbler struct {
 	discovery.UnimplementedAggregatedDiscoveryServiceServer
 	refusal chan *discovery.DiscoveryRequest
@@ -182,7 +184,7 @@ func (g garbler) StreamAggregatedResources(s discovery.AggregatedDiscoveryServic
 	return nil
 }
 
-// What makes no sense is refused, as the protocol wants it, and changes nothing.
+// The Registry must reject an invalid response as the xDS protocol specifies (NACK), and must keep its endpoints.
 func TestAnAnswerThatMakesNoSense(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
@@ -201,7 +203,7 @@ func TestAnAnswerThatMakesNoSense(t *testing.T) {
 	r.Watch(ctx, func() {})
 }
 
-// fromAgent is what Istio's agent writes for gRPC, shortened.
+// agentBootstrap is a shortened copy of the bootstrap file that Istio's agent writes for gRPC.
 const fromAgent = `{"xds_servers":[{"server_uri":"unix:///etc/istio/proxy/XDS","channel_creds":[{"type":"insecure"}],"server_features":["xds_v3"]}],
 	"node":{"id":"sidecar~10.0.0.9~order.shop~shop.svc.cluster.local","metadata":{"GENERATOR":"grpc","ANNOTATIONS":{"a":"b"}},"locality":{"sub_zone":"x"},"UserAgentVersionType":null},
 	"certificate_providers":{"default":{"plugin_name":"file_watcher","config":{}}},"server_listener_resource_name_template":"xds.istio.io/grpc/lds/inbound/%s"}`

@@ -31,11 +31,13 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 type registration struct {
 	registry *Registry
 	path     string
-	listed   bool // listed is true if this process has created the znode at least once.
+	// everListed is true if this process has created the znode at least once.
+	listed bool
 	// sessions holds the IDs of this process's sessions that may own the znode. They are the last session that is known
 	// to have created it, and later sessions whose attempt may have succeeded although the response was lost.
 	sessions []int64
-	warned   bool // warned is true once the warning about another process with the same address has been logged.
+	// duplicateWarned is true once the warning about another process with the same address has been logged.
+	warned bool
 }
 
 // owns reports whether the znode belongs to one of this process's sessions.
@@ -114,10 +116,10 @@ func (l *registration) register(c *zk.Conn) error {
 				return err
 			}
 			if !exists {
-				continue
+				continue // The znode has just disappeared, so try to create it again.
 			}
 			if l.listed && !l.owns(stat) {
-				return nil
+				return nil // A newer process has taken over the address.
 			}
 			// Delete and create atomically, so that no client sees the node missing in between.
 			_, err = c.Multi(&zk.DeleteRequest{Path: l.path, Version: -1}, create)

@@ -26,7 +26,7 @@ const (
 	// DefaultDocument is the default path of the settings document. It is also the default of Java's
 	// config.zk.nodePath.
 	DefaultDocument = settingsRoot + "/seata.properties"
-	// readers is the number of settings that are read concurrently, and maxSettings limits their total number.
+	// concurrentReads is the number of settings that are read concurrently, and maxSettings limits their total number.
 	readers     = 32
 	maxSettings = 10_000
 )
@@ -151,6 +151,9 @@ func (n nodes) Follow(ctx context.Context, node string, changed func()) {
 		}
 		attempt = 0
 		changed() // Also called at the start and after an error, to cover changes that were made while no watch was set.
+
+		// Wait until ctx ends or any watch fires. The number of watches varies, so this needs reflect.Select. Case 0 is
+		// ctx.Done(), and case i+1 is the watch on paths[i].
 		cases := []reflect.SelectCase{{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(ctx.Done())}}
 		paths := slices.Collect(maps.Keys(watches))
 		for _, node := range paths {

@@ -25,7 +25,7 @@ func TestCentreConformance(t *testing.T) {
 	centretest.System{
 		Start: func(t *testing.T) centretest.Server {
 			s := server{testenv.ZooKeeper(t)}
-			_, _, err := raw(t, s.Address()).Exists("/") // the first session of a cold JVM may take longer than a centre waits
+			_, _, err := raw(t, s.Address()).Exists("/") // Warm up: the first session of a cold JVM may exceed the centre's timeout.
 			require.NoError(t, err)
 			return s
 		},
@@ -40,7 +40,7 @@ func TestCentreConformance(t *testing.T) {
 	}.Run(t)
 }
 
-// write does what Java's script zk-config.sh does.
+// writeSetting stores a setting in the same way as Java's script zk-config.sh. An empty value deletes the setting.
 func write(t *testing.T, s centretest.Server, key, value string) {
 	c := raw(t, s.Address())
 	path := "/seata/" + key
@@ -76,7 +76,7 @@ config {
 	require.ErrorContains(t, err, `config.type is "zk", not etcd3`)
 }
 
-// Who may not read the settings is told so.
+// A client that is not allowed to read the settings must get an error that says so, and that omits the password.
 func TestCentreWithWrongPassword(t *testing.T) {
 	t.Parallel()
 	s := testenv.ZooKeeper(t)

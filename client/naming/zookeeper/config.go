@@ -69,7 +69,7 @@ func Servers(list string) (servers []string) {
 	return servers
 }
 
-// ensemble returns the addresses of Servers, and the root path or "".
+// addressesAndChroot returns the addresses of Servers, and the root path or "".
 func (cfg Config) ensemble() (addresses []string, chroot string) {
 	addresses = slices.Clone(cfg.Servers)
 	last := &addresses[len(addresses)-1]

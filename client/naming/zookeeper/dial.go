@@ -12,15 +12,15 @@ import (
 	"github.com/go-zookeeper/zk"
 )
 
-// members is a zk.HostProvider that offers the servers in round-robin order. The library's default provider resolves
-// host names to IP addresses once. members keeps the names, because TLS verifies them, and because a name may later
-// resolve to another address.
+// hostProvider is a zk.HostProvider that offers the servers in round-robin order. The library's default provider
+// resolves host names to IP addresses once. hostProvider keeps the names, because TLS verifies them, and because a name
+// may later resolve to another address.
 type members struct {
 	mu      sync.Mutex
 	servers []string
 	next    int
 	tried   int // tried counts the attempts since the last pause.
-	// reached is true once a session has been established.
+	// sessionEstablished is true once a session has been established.
 	reached bool
 }
 
@@ -31,7 +31,8 @@ func (m *members) Init(servers []string) error {
 
 func (m *members) Len() int { return len(m.servers) }
 
-// Next returns the next server to try. all is true when every server has been tried, which makes the library pause.
+// Next returns the next server to try. allTried is true when every server has been tried, which makes the library
+// pause.
 func (m *members) Next() (server string, all bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -45,6 +46,7 @@ func (m *members) Next() (server string, all bool) {
 	return server, all
 }
 
+// Connected implements zk.HostProvider. The library calls it when it has established a session.
 func (m *members) Connected() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -67,7 +69,8 @@ type dialer struct {
 	lastError error
 }
 
-// errOnce is returned when the library tries to reconnect after losing a session's connection. See dialer.once.
+// errNoReconnect is returned when the library tries to reconnect after losing a session's connection. See
+// dialer.withoutReconnect.
 var errOnce = errors.New("the connection to ZooKeeper was lost")
 
 // once returns a zk.Dialer that works until a session has been established, and refuses to reconnect after that. The

@@ -14,7 +14,7 @@ func ExampleRegistry_Centre() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer r.Close() // after the client
+	defer r.Close() // Deferred calls run in reverse order, so the client is closed first.
 	// The centre maps the group to a cluster, whose nodes are in the registry.
 	cfg, err := client.FromCentre(ctx, r.Centre(""), client.Config{ApplicationID: "order", Group: "order_group", Resolver: r, Preset: 2})
 	if err != nil {

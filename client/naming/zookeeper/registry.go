@@ -27,7 +27,7 @@ type Registry struct {
 
 	mu     sync.Mutex
 	conn   *zk.Conn
-	known  *zk.Conn // known is the connection that has already been authenticated.
+	known  *zk.Conn // authenticatedConn is the connection that has already been authenticated.
 	closed bool
 
 	entries naming.Entries
@@ -80,8 +80,8 @@ type discardLogger struct{}
 
 func (discardLogger) Printf(string, ...any) {}
 
-// connected returns the current connection, and starts a new one if there is none. A connection is discarded as soon as
-// it loses its session (see dialer.once).
+// currentConn returns the current connection, and starts a new one if there is none. A connection is discarded as soon
+// as it loses its session (see dialer.withoutReconnect).
 func (r *Registry) connected() (*zk.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,8 +108,8 @@ func (r *Registry) connected() (*zk.Conn, error) {
 	return conn, nil
 }
 
-// call runs requests on an authenticated connection, with a timeout of naming.RequestWait. what describes the operation
-// in errors.
+// call runs requests on an authenticated connection, with a timeout of naming.RequestWait. operation describes the
+// requests in errors.
 //
 // The library's requests have no timeout. So when the timeout expires or ctx ends, call closes the connection, which
 // also fails all other requests that are waiting on it. The next call opens a new connection.
@@ -164,7 +164,7 @@ func (r *Registry) authenticate(conn *zk.Conn) error {
 	return nil
 }
 
-// disconnect closes conn, so that the next call of connected opens a new connection.
+// disconnect closes conn, so that the next call of currentConn opens a new connection.
 func (r *Registry) disconnect(conn *zk.Conn) {
 	r.mu.Lock()
 	if r.conn == conn {

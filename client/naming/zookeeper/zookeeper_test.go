@@ -34,7 +34,7 @@ var system = namingtest.System{
 		return zookeeper.New(zookeeper.Config{Servers: []string{address}, Cluster: cluster, SessionTimeout: 4 * time.Second, Logger: log})
 	},
 	Remove: func(t *testing.T, s namingtest.Server, cluster, node string) {
-		c := raw(t, s.Address()) // the entry is missing for a moment if its session has expired
+		c := raw(t, s.Address()) // Retry below, because the entry is briefly missing if its session has expired.
 		require.Eventually(t, func() bool { return c.Delete("/registry/zk/"+cluster+"/"+node, -1) == nil }, time.Minute, 10*time.Millisecond)
 	},
 }
@@ -50,7 +50,7 @@ type silence struct{}
 
 func (silence) Printf(string, ...any) {}
 
-// raw is ZooKeeper itself.
+// connectDirectly returns a plain ZooKeeper connection, which bypasses the Registry.
 func raw(t *testing.T, address string) *zk.Conn {
 	c, _, err := zk.Connect([]string{address}, time.Minute, zk.WithLogger(silence{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
@@ -58,7 +58,7 @@ func raw(t *testing.T, address string) *zk.Conn {
 	return c
 }
 
-// The paths are those of Java Seata, and what it writes is understood.
+// The Registry must use the same paths as Java Seata, and must understand the entries that Java writes.
 func TestEntries(t *testing.T) {
 	t.Parallel()
 	s := testenv.ZooKeeper(t)
@@ -92,12 +92,13 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// lasting returns a registry whose entries do not end by themselves while a busy machine lets the test wait.
+// newLongSessionRegistry returns a Registry with a long session timeout, so that its entries do not expire while a busy
+// machine delays the test.
 func lasting(address string, log *slog.Logger) (*zookeeper.Registry, error) {
 	return zookeeper.New(zookeeper.Config{Servers: []string{address}, Cluster: "shop", SessionTimeout: time.Minute, Logger: log})
 }
 
-// A node whose connection breaks keeps its place in the list, and who watches the list goes on doing so.
+// A node must stay listed when its connection breaks, and a watcher must keep reporting changes.
 func TestALostConnection(t *testing.T) {
 	t.Parallel()
 	s := testenv.ZooKeeper(t)
@@ -146,14 +147,16 @@ func TestALostConnection(t *testing.T) {
 	namingtest.AwaitFound(t, clients, "10.0.0.1:8091", "10.0.0.2:8091")
 }
 
-// An entry is this node's, too, if the connection ended before ZooKeeper's answer: the next session takes it over at once.
+// If the connection ends before ZooKeeper's response to the registration arrives, the entry still belongs to this node.
+// The node's next session must take the entry over at once.
 func TestALostAnswer(t *testing.T) {
 	t.Parallel()
 	s := testenv.ZooKeeper(t)
 	address := testenv.FreeAddress(t)
 	listener, err := net.Listen("tcp", address)
 	require.NoError(t, err)
-	// connect forwards connections, and of what ZooKeeper says all or only how each session begins.
+	// connect starts a proxy to ZooKeeper. If answers is false, the proxy forwards only ZooKeeper's first packet on
+	// each connection, which establishes the session, and drops all later responses.
 	connect := func(answers bool) (cut func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
@@ -194,7 +197,7 @@ func TestALostAnswer(t *testing.T) {
 	observer := raw(t, s.Addr())
 	entry := "/registry/zk/shop/10.0.0.1:8091"
 	cut()
-	_ = observer.Delete(entry, -1) // as when its session has ended
+	_ = observer.Delete(entry, -1) // Simulate the expiry of the node's session.
 	_, _, listed, err := observer.ExistsW(entry)
 	require.NoError(t, err)
 	cut = connect(false)
@@ -209,7 +212,7 @@ func TestALostAnswer(t *testing.T) {
 	assert.True(t, exists)
 }
 
-// unwanted are the lines of a log that is to have none.
+// failOnLog is a log writer that fails the test if anything is logged.
 type unwanted struct{ *testing.T }
 
 func (u unwanted) Write(line []byte) (int, error) {

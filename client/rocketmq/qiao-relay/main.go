@@ -66,6 +66,7 @@ func execute(arguments []string, stdout, stderr io.Writer) int {
 		// Parsing stops at the first error, so it may not have reached --json.
 		log = slog.New(slog.NewJSONHandler(stderr, nil))
 	}
+	// Report a parse error first, and otherwise an invalid combination of flags.
 	if err := cmp.Or(err, o.check(flags.Args())); err != nil {
 		log.Error(err.Error() + "; see --help")
 		return 2
@@ -80,7 +81,7 @@ func execute(arguments []string, stdout, stderr io.Writer) int {
 func (o *options) flags() *flag.FlagSet {
 	o.forwards = map[string]string{}
 	f := flag.NewFlagSet("qiao-relay", flag.ContinueOnError)
-	f.SetOutput(io.Discard) // execute reports errors
+	f.SetOutput(io.Discard) // execute reports the errors itself.
 	f.Func("name-servers", "RocketMQ's name servers: `host:port`, separated by commas", func(v string) error {
 		o.nameServers = append(o.nameServers, strings.Split(v, ",")...)
 		return remoting.CheckAddresses(o.nameServers...)

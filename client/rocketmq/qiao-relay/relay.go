@@ -147,7 +147,7 @@ func (f forwarder) forward(ctx context.Context, service net.Conn, coordinator st
 	case err == nil:
 		return errors.New("it ended on the other side: see the logs of the coordinator and its relay")
 	case errors.Is(err, io.ErrClosedPipe):
-		return nil
+		return nil // The goroutine above has closed the stream, because the service ended the connection.
 	default:
 		return certs.Explain(err)
 	}

@@ -14,8 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The limits are a sixth above what an order takes without the race detector. They include the driver and the benchmark.
-// The test is not parallel, and its coordinator is another process, because the count is that of the whole process.
+// The limits are one sixth above the allocations of an order without the race detector, including those of the driver
+// and the benchmark. Allocations are counted for the whole process, so the test is not parallel, and its coordinator
+// runs in another process.
 func TestAllocationsOfAnOrder(t *testing.T) {
 	for _, c := range []struct {
 		name, driver string
@@ -38,8 +39,8 @@ func TestAllocationsOfAnOrder(t *testing.T) {
 	}
 }
 
-// usualAllocations returns the lower quartile of the allocations from one order to the next. That leaves out the first
-// orders, and work that depends on time or on the migrations of other tests.
+// usualAllocations returns the lower quartile of the allocations per order. The quartile excludes the first orders, and
+// any extra work that is caused by timers or by the migrations of other tests.
 func usualAllocations(t *testing.T, o Options, mode Mode) uint64 {
 	var counts []uint64
 	var memory runtime.MemStats

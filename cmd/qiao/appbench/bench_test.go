@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// BenchmarkOrders runs qiao bench app, with the arguments after --, on throw-away servers: see make orders.
-// It uses the preset that the README recommends, unless the arguments have another --preset.
+// BenchmarkOrders runs "qiao bench app" on temporary database servers, with the arguments that follow "--". See "make
+// orders". It uses the preset that the README recommends, unless the arguments include another --preset.
 func BenchmarkOrders(b *testing.B) {
 	for _, database := range databases[1:] {
 		b.Run(database.name, func(b *testing.B) {

@@ -31,7 +31,8 @@ func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 	sums := make([]int64, len(accounts))
 	for i, a := range accounts {
 		query := "SELECT COALESCE(SUM(" + a.term + "), 0) FROM " + a.table
-		var text string // The sum is scanned as text because SQLite returns a sum of decimals as a float, such as 1e+06.
+		// The sum is scanned as text, because SQLite returns a sum of decimals as a float, such as 1e+06.
+		var text string
 		if err := b.pools.DB[a.database].QueryRowContext(ctx, query).Scan(&text); err != nil {
 			return nil, fmt.Errorf("check the books: %w", err)
 		}
@@ -48,15 +49,15 @@ func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 // log_status 1 are not counted: they are only markers that a rollback has left.
 var undoRecords = []account{{0, "undo_log", "1 - log_status"}, {1, "undo_log", "1 - log_status"}}
 
-// awaitPhaseTwo waits until the undo records are gone or the patience timeout expires. A timeout is not an error.
+// awaitPhaseTwo waits until the undo records are gone or the timeout expires. A timeout is not an error.
 func (b books) awaitPhaseTwo(ctx context.Context, patience time.Duration) error {
 	_, _, err := books{pools: b.pools}.audit(ctx, nil, patience)
 	return err
 }
 
-// audit polls until phase two has finished and the books balance, or until the patience timeout expires. committed
-// holds the expected change of each account. audit returns a description of each account that changed by a different
-// amount, and the number of undo records that remain.
+// audit polls until phase two has finished and the books balance, or until the timeout expires. committed holds the
+// expected change of each account. audit returns a description of each account that changed by a different amount, and
+// the number of undo records that remain.
 func (b books) audit(ctx context.Context, committed []int64, patience time.Duration) (wrong []string, undo int64, err error) {
 	for deadline := time.Now().Add(patience); ; _ = sleep.For(ctx, 50*time.Millisecond) {
 		records, err := b.sums(ctx, undoRecords)
@@ -67,6 +68,7 @@ func (b books) audit(ctx context.Context, committed []int64, patience time.Durat
 		if err != nil {
 			return nil, 0, err
 		}
+
 		wrong = nil
 		undo = records[0] + records[1]
 		for i, a := range b.accounts {

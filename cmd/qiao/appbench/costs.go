@@ -12,7 +12,7 @@ type cpuClock func() (time.Duration, error)
 // costs accumulates the CPU time, allocations and database traffic of one measurement over all of its turns.
 type costs struct {
 	traffic traffic
-	// database reads the database server's CPU time. It is nil if the server's processes could not be identified.
+	// databaseClock reads the database server's CPU time. It is nil if the server's processes could not be identified.
 	database cpuClock
 	// databaseErr is the first error from reading that clock.
 	databaseErr error
@@ -54,9 +54,9 @@ func (c *costs) addProcess(sign int64) {
 	c.bytes += sign * c.traffic.bytes.Load()
 }
 
-// divide divides the totals by the number of orders and stores the averages in r. Figures that were not measured stay
-// nil. If proxies is true, a Network runs in this process. The process's CPU time and allocations are then omitted,
-// because they would include the work of the proxies.
+// storeAverages divides the totals by the number of orders and stores the averages in r. Figures that were not measured
+// stay nil. If hasProxies is true, a Network runs in this process. The process's CPU time and allocations are then
+// omitted, because they would include the work of the proxies.
 func (c *costs) divide(r *Result, orders int64, proxies bool) {
 	if orders == 0 || r.Committed == 0 {
 		return

@@ -107,7 +107,7 @@ type process struct {
 	program    string
 	// started is the start time. It distinguishes the process from a later process that reuses its id.
 	started string
-	// reaped is the CPU time of the child processes that have exited.
+	// exitedChildrenCPU is the CPU time of the child processes that have exited.
 	reaped time.Duration
 }
 
@@ -144,8 +144,11 @@ func readProcess(id int) (process, error) {
 		return n
 	}
 	return process{
-		id: id, parent: number(parent), program: string(stat[open+1 : end]), started: fields[started],
-		reaped: time.Duration(number(childrenUser)+number(childrenSystem)) * tick,
+		id:      id,
+		parent:  number(parent),
+		program: string(stat[open+1 : end]),
+		started: fields[started],
+		reaped:  time.Duration(number(childrenUser)+number(childrenSystem)) * tick,
 	}, nil
 }
 
@@ -169,8 +172,8 @@ func (p process) cpuWithChildren() (time.Duration, error) {
 		running, err := p.cpuOfRunning()
 		after, _ := readProcess(p.id)
 		if err == nil && after == before {
-			// No child exited during the reading. An exit would have moved the child's time from running to reaped, and
-			// the loop would read again.
+			// No child exited during the reading. An exit would have moved the child's time from running to
+			// exitedChildrenCPU, and the loop would read again.
 			return running + before.reaped, nil
 		}
 	}

@@ -44,6 +44,8 @@ func (s Server) behind(n *Network) (string, error) {
 		cfg.Net = "tcp"
 		return cfg.FormatDSN(), err
 	}
+
+	// The server is PostgreSQL.
 	cfg, err := pgconn.ParseConfig(s.DSN)
 	if err != nil {
 		return "", errInvalidURL
@@ -63,6 +65,7 @@ func (s Server) behind(n *Network) (string, error) {
 	})
 }
 
+// editURL returns the URL dsn after edit has changed it and its query parameters.
 func editURL(dsn string, edit func(*url.URL, url.Values)) (string, error) {
 	u, err := url.Parse(dsn)
 	if err != nil {

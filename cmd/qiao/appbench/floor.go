@@ -74,8 +74,8 @@ func (f *floor) withImages(statements []Statement) (all []Statement) {
 		}
 		switch {
 		case s.isQuery(), s.row.unindexed && f.driver == "mysql":
-			all = append(all, s)
-		case f.driver == "mysql":
+			all = append(all, s) // no after image
+		case f.driver == "mysql": // MySQL has no RETURNING
 			all = append(all, s, s.row.read("*"))
 		default:
 			all = append(all, Statement{SQL: s.SQL + " RETURNING *", Args: s.Args})
@@ -84,6 +84,7 @@ func (f *floor) withImages(statements []Statement) (all []Statement) {
 	return all
 }
 
+// place runs each step of an order in a local transaction, and queues the step's undo record for deletion.
 func (f *floor) place(ctx context.Context, o Order) error {
 	return o.each(ctx, func(i int, step Step) error {
 		xid := "floor:" + strconv.FormatInt(o.ID, 10) + ":" + strconv.Itoa(i)

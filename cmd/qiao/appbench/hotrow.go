@@ -55,10 +55,10 @@ func tripsBetweenCommits(endings []ending) (committed, declined int) {
 	var direct, overDeclined []int
 	for i, e := range endings {
 		switch {
-		case e.err != nil:
-		case i >= 1 && endings[i-1].err == nil:
+		case e.err != nil: // only a commit ends a sample
+		case i >= 1 && endings[i-1].err == nil: // commit, commit
 			direct = append(direct, e.trips-endings[i-1].trips)
-		case i >= 2 && isDeclined(endings[i-1].err) && endings[i-2].err == nil:
+		case i >= 2 && isDeclined(endings[i-1].err) && endings[i-2].err == nil: // commit, declined order, commit
 			overDeclined = append(overDeclined, e.trips-endings[i-2].trips)
 		}
 	}

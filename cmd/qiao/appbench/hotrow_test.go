@@ -24,7 +24,7 @@ func TestTripsBetweenCommits(t *testing.T) {
 	}
 }
 
-// A busy machine adds to these counts, so the upper bound is wide and gets several attempts.
+// A busy machine raises these counts, so the upper bound is generous, and the test makes several attempts to meet it.
 func TestRoundTripsOnAHotRow(t *testing.T) {
 	for _, database := range databases[1:] {
 		t.Run(database.name, func(t *testing.T) {

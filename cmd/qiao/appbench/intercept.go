@@ -26,6 +26,8 @@ func (s Server) intercept(wrap func(net.Conn) net.Conn) (dsn string, release fun
 		dsn = stdlib.RegisterConnConfig(cfg)
 		return dsn, func() { stdlib.UnregisterConnConfig(dsn) }, nil
 	}
+
+	// The driver is MySQL. Register a dialer under a unique network name, so that only the returned DSN uses it.
 	cfg, err := mysql.ParseDSN(s.DSN)
 	if err != nil {
 		return "", nil, err

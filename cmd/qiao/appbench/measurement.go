@@ -15,7 +15,7 @@ import (
 )
 
 // measurement runs one workload in one mode. It has its own databases and its own service. Options.measure calls its
-// steps in this order: open, warmUp, takeTurn (once for each turn), conclude and close.
+// stages in this order: open, warmUp, takeTurn (once for each turn), conclude and close.
 type measurement struct {
 	Options
 	mode     Mode
@@ -24,10 +24,10 @@ type measurement struct {
 	service  Service
 	books    books
 	cleanups []func() error
-	// progress ticks when the next progress line is due.
+	// progressTicks fires when the next progress line is due.
 	progress <-chan time.Time
 
-	// last is the id of the latest order. Ids start at 1, so it is also the number of orders so far.
+	// lastOrderID is the id of the latest order. Ids start at 1, so it is also the number of orders so far.
 	last atomic.Int64
 	// costed is the number of orders that costs covers.
 	costed int64
@@ -47,7 +47,7 @@ func (o Options) newMeasurement(w Workload, mode Mode, database cpuClock) *measu
 // step is one stage of a measurement, such as warmUp.
 type step func(*measurement, context.Context) error
 
-// do runs a step. It adds the names of the workload and the mode to the profiler's labels and to any error.
+// runStage runs a stage. It adds the names of the workload and the mode to the profiler's labels and to any error.
 func (m *measurement) do(ctx context.Context, step step) (err error) {
 	pprof.Do(ctx, pprof.Labels("workload", m.workload.Name, "mode", m.mode.Name), func(ctx context.Context) {
 		err = step(m, ctx)
@@ -70,6 +70,7 @@ func (m *measurement) open(ctx context.Context) error {
 		s.DSN[i] = dsn
 		m.cleanups = append(m.cleanups, drop)
 	}
+
 	p, err := s.Open(sql.Open)
 	if err != nil {
 		return err
@@ -82,6 +83,7 @@ func (m *measurement) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s.traffic = &m.costs.traffic
 	m.service, err = m.mode.Open(ctx, s)
 	if err != nil {
@@ -147,7 +149,7 @@ func (m *measurement) conclude(ctx context.Context) (err error) {
 // after until, unless fewer than MinOrders have run.
 func (m *measurement) drive(ctx context.Context, until time.Time) {
 	start := time.Now()
-	owed := m.MinOrders - m.last.Load()
+	owed := m.MinOrders - m.last.Load() // the number of orders that must run even after until
 	var taken atomic.Int64
 	var callers sync.WaitGroup
 	for range m.workload.Callers {
@@ -167,6 +169,7 @@ func (m *measurement) drive(ctx context.Context, until time.Time) {
 			}
 		})
 	}
+
 	done := make(chan struct{})
 	go func() {
 		callers.Wait()

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeMode has orders that only call place.
+// fakeMode returns a mode whose orders do nothing but call place.
 func fakeMode(name string, place func()) Mode {
 	return Mode{Name: name, Baseline: true, Open: func(context.Context, Setup) (Service, error) {
 		return Service{Close: func() error { return nil }, Place: func(context.Context, Order) error {
@@ -22,7 +22,7 @@ func fakeMode(name string, place func()) Mode {
 	}}
 }
 
-// atTwentyASecond runs on an empty schema for six seconds.
+// atTwentyASecond returns options for a run of six seconds at 20 orders per second, on an empty schema.
 func atTwentyASecond(t *testing.T, callers int, modes ...Mode) Options {
 	o := tenOrders(t, Server{"sqlite", t.TempDir()}, "two-rows")
 	o.Workloads = []Workload{{Callers: callers, generate: func(int64, *rand.Rand) Order { return Order{} }}}

@@ -68,6 +68,7 @@ func (p Pools) service() Service {
 	return Service{Place: func(ctx context.Context, o Order) error { return o.Run(ctx, p) }, Close: p.Close}
 }
 
+// opener is the type of Mode.Open.
 type opener = func(context.Context, Setup) (Service, error)
 
 // withDataSource returns an opener for a service that runs orders through package datasource. configure adjusts the

@@ -104,8 +104,8 @@ func (n *Network) setLockstep(on bool) {
 	n.lockstep = on
 }
 
-// schedule returns the arrival of a response that the server sends now. asked is the value of Trips when the request
-// was sent.
+// schedule returns the arrival of a response that the server sends now. tripsAtRequest is the value of Trips when the
+// request was sent.
 func (n *Network) schedule(asked int) arrival {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -114,7 +114,7 @@ func (n *Network) schedule(asked int) arrival {
 	if !n.lockstep {
 		return arrival{due, asked + 1}
 	}
-	if !now.Before(n.round.due) {
+	if !now.Before(n.round.due) { // the latest round is over, so start a new round
 		n.round = arrival{due, max(n.trips, n.round.trip) + 1}
 	}
 	return n.round
@@ -124,7 +124,7 @@ func (n *Network) schedule(asked int) arrival {
 // cannot observe the difference, and one timer is more precise than two.
 func (n *Network) serve(client net.Conn, network, address string) {
 	defer client.Close()
-	// asked is the value of Trips when the latest request was sent.
+	// tripsAtRequest is the value of Trips when the latest request was sent.
 	var asked atomic.Int64
 	asked.Store(int64(n.Trips())) // the server may send data before any request
 	server, err := net.DialTimeout(network, address, 10*time.Second)
@@ -139,6 +139,8 @@ func (n *Network) serve(client net.Conn, network, address string) {
 			_, _ = server.Write(data) // the goroutine that reads from server sees the error too
 		})
 	})
+
+	// Queue the responses, and deliver each response when it is due.
 	answers := make(chan answer, 1024)
 	n.running.Go(func() {
 		defer close(answers)
@@ -153,6 +155,7 @@ func (n *Network) serve(client net.Conn, network, address string) {
 	}
 }
 
+// readChunks passes each chunk of data from conn to use, until a read fails. use must not keep the chunk.
 func readAll(conn net.Conn, use func([]byte)) {
 	buffer := make([]byte, 32<<10)
 	for {

@@ -62,7 +62,7 @@ func TestInLockstepAWaitersAnswerCounts(t *testing.T) {
 	send(t, toWaiter, waiter)
 	send(t, toHolder, holder)
 	send(t, holder, toHolder)
-	send(t, toHolder, holder) // frees the lock, and gets no answer
+	send(t, toHolder, holder) // releases the lock, and gets no response
 	send(t, waiter, toWaiter)
 	require.Equal(t, 2, n.Trips())
 

@@ -61,6 +61,7 @@ type row struct {
 
 func rowOf(table, where string, key ...any) row { return row{table: table, where: where, key: key} }
 
+// read returns a SELECT of the given columns of the row.
 func (r row) read(columns string) Statement {
 	return Statement{SQL: "SELECT " + columns + " FROM " + r.table + " WHERE " + r.where, Args: r.key}
 }

@@ -122,6 +122,7 @@ func (r Report) Markdown() string {
 	return strings.TrimSpace(markdownTable(rows)+"\n"+notes.String()) + "\n"
 }
 
+// formatFigure formats a table cell. The cell is empty if the value was not measured.
 func figure(value *float64, decimals int) string {
 	if value == nil {
 		return ""
@@ -129,6 +130,7 @@ func figure(value *float64, decimals int) string {
 	return strconv.FormatFloat(*value, 'f', decimals, 64)
 }
 
+// formatCount formats a table cell. The cell is empty if n is 0.
 func count(n int) string {
 	if n == 0 {
 		return ""

@@ -139,7 +139,7 @@ func (o Options) watchInterrupt(ctx context.Context) (stop func()) {
 		fmt.Fprintln(o.Progress, "interrupted: waiting for running orders and their phase two, then dropping the benchmark's databases")
 	})
 	return func() {
-		if !cancel() {
+		if !cancel() { // the function above has already started, so wait for it
 			<-done
 		}
 	}

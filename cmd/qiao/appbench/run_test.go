@@ -33,7 +33,7 @@ var databases = []struct {
 	{"PostgreSQL", "pgx", testenv.PostgreSQL},
 }
 
-// tenOrders runs exactly ten orders of each workload, one at a time.
+// tenOrders returns options that run exactly ten orders of each named workload, one at a time.
 func tenOrders(t *testing.T, server Server, names ...string) Options {
 	workloads, err := Select(Workloads(), names)
 	require.NoError(t, err)
@@ -112,7 +112,7 @@ func TestWideOrdersBalanceAndHaveCosts(t *testing.T) {
 	}
 }
 
-// The modes that are written by hand depend on each statement's row and inverse.
+// The hand-written modes, floor and tcc, work only if each statement has the correct row and inverse.
 func TestEveryKindOfOrderCommitsAndCancels(t *testing.T) {
 	t.Parallel()
 	o := tenOrders(t, Server{"sqlite", t.TempDir()}, "small-pool", "two-rows", "tpcc", "wide")

@@ -12,7 +12,7 @@ type sale struct {
 	// items is the number of different items. Fewer items mean more contention.
 	items int64
 	pause time.Duration
-	// pool is the workload's MaxOpenConns.
+	// maxOpenConns is the workload's MaxOpenConns.
 	pool int
 	// declines rolls every tenth order back.
 	declines bool

@@ -33,6 +33,7 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 		const options = "?_txlock=immediate&_pragma=busy_timeout(60000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)&_pragma=foreign_keys(1)"
 		return "file:" + file.EscapedPath() + options, func() error { return os.RemoveAll(dir) }, err
 	}
+
 	name := "qiao_bench_" + strings.ToLower(rand.Text()[:12])
 	dsn, err = s.dsnOf(name)
 	if err != nil {
@@ -108,6 +109,7 @@ func (p Pools) populate(ctx context.Context, tables []table) error {
 	return nil
 }
 
+// create creates the table, and inserts its initial rows in batches.
 func (t table) create(ctx context.Context, db *sql.DB) error {
 	const batch = 2000
 	_, err := db.ExecContext(ctx, "CREATE TABLE "+t.name+" ("+t.columns+")")

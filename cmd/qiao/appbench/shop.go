@@ -20,6 +20,7 @@ func shop() Workload {
 		hotRow:   true,
 		generate: shopOrder,
 		counters: [2]string{"stock.n, stock.sold up", "merchant.balance up"},
+		// Each table has the fields database, name, columns, rows and values, in that order.
 		tables: []table{
 			{0, "stock", "id BIGINT PRIMARY KEY, n BIGINT NOT NULL CHECK (n >= 0), sold BIGINT NOT NULL",
 				shopItems, func(i int64) string { return fmt.Sprintf("%d, 1000000000, 0", i+1) }},

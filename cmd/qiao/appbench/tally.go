@@ -21,17 +21,17 @@ import (
 type tally struct {
 	// from and until delimit the timed window of the current turn.
 	from, until time.Time
-	// length is the total length of the timed windows of all turns.
+	// timedDuration is the total length of the timed windows of all turns.
 	length time.Duration
 
 	mu     sync.Mutex
 	result *Result
 	// amounts holds the total of the committed orders for each account.
 	amounts []int64
-	// timed is the number of commits within the timed windows.
+	// timedCommits is the number of commits within the timed windows.
 	timed     int
 	latencies []time.Duration
-	// spent is the sum of the latencies of all orders, committed or not.
+	// totalLatency is the sum of the latencies of all orders, committed or not.
 	spent time.Duration
 }
 
@@ -42,6 +42,7 @@ func (t *tally) start(untimed, timed time.Duration) {
 	t.length += timed
 }
 
+// record counts the outcome of an order that began at the given time and has just ended with err.
 func (t *tally) record(o Order, began time.Time, err error) {
 	now := time.Now()
 	t.mu.Lock()

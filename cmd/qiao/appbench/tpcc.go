@@ -16,7 +16,7 @@ const (
 )
 
 // tpccTables is the TPC-C schema, split over the two databases. Amounts of money are in cents, and rates are in
-// hundredths of a percent.
+// hundredths of a percent. Each table has the fields database, name, columns, rows and values, in that order.
 var tpccTables = []table{
 	{0, "warehouse", "w_id INT PRIMARY KEY, w_name VARCHAR(10), w_tax INT, w_ytd BIGINT",
 		warehouses, func(i int64) string { return fmt.Sprintf("%d, 'warehouse', 700, 0", i+1) }},
@@ -47,6 +47,8 @@ var tpccTables = []table{
 	{1, "history", "h_data VARCHAR(24), h_w_id INT, h_d_id INT, h_c_id INT, h_amount BIGINT", 0, nil},
 }
 
+// tpccAccounts lists the sums that verify the TPC-C workloads, each as database, table and expression. The amounts of
+// an Order have one entry for each account, in the same sequence.
 var tpccAccounts = []account{
 	{0, "district", "d_next_o_id"}, {1, "orders", "o_id"}, {1, "new_order", "no_o_id"},
 	{0, "stock", "s_ytd * s_i_id"}, {1, "order_line", "ol_quantity * ol_i_id"},
@@ -61,6 +63,7 @@ func tpcc(name, about string, mix ...func(int64, *rand.Rand) Order) Workload {
 	}
 }
 
+// price returns an arbitrary but fixed price for an item, in cents.
 func price(item int64) int64 { return 100 + item*37%9900 }
 
 // skewed returns a number from 1 to n with TPC-C's non-uniform distribution.
@@ -82,7 +85,8 @@ func pickBuyer(random *rand.Rand) buyer {
 		rowOf("customer", "c_w_id = ? AND c_d_id = ? AND c_id = ?", w, d, c)}
 }
 
-// A quantity that would fall below 10 is restocked by 91.
+// takeStock is the SET clause that takes a quantity from the stock, and returnStock is its inverse. A quantity that
+// would fall below 10 is restocked by 91.
 const (
 	takeStock = "s_quantity = CASE WHEN s_quantity - ? < 10 THEN s_quantity + 91 ELSE s_quantity END - ?, " +
 		"s_ytd = s_ytd + ?, s_order_cnt = s_order_cnt + 1"

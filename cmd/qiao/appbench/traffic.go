@@ -98,7 +98,7 @@ func (t *traffic) countText(text []byte, backslashEscapes bool) {
 // afterStatement returns the text after the first semicolon that is outside of quotes, or nil if there is no such
 // semicolon.
 func afterStatement(text []byte, backslashEscapes bool) []byte {
-	var quote byte
+	var quote byte // the character that opened the current quoted text, or 0 outside of quotes
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case quote == 0 && c == ';':
@@ -108,7 +108,7 @@ func afterStatement(text []byte, backslashEscapes bool) []byte {
 		case quote != 0 && c == quote:
 			quote = 0
 		case quote != 0 && c == '\\' && backslashEscapes:
-			i++
+			i++ // skip the escaped character
 		}
 	}
 	return nil

@@ -25,7 +25,8 @@ func TestTrafficEqualsTheServersCounters(t *testing.T) {
 			require.NoError(t, err)
 			defer p.Close()
 			require.NoError(t, p.populate(t.Context(), w.tables))
-			// uncounted is what the server has received from others, and must not grow.
+			// uncounted returns the server's counters minus the traffic that the benchmark has counted. This difference
+			// must not grow.
 			uncounted := func(t require.TestingT) (rest [3]int64) {
 				status := func(variable string) (n int64) {
 					require.NoError(t, p.DB[0].QueryRow("SHOW GLOBAL STATUS LIKE '"+variable+"'").Scan(new(string), &n))
@@ -40,7 +41,7 @@ func TestTrafficEqualsTheServersCounters(t *testing.T) {
 				return rest
 			}
 			var before [3]int64
-			require.EventuallyWithT(t, func(t *assert.CollectT) { // until the connections that made the databases are gone
+			require.EventuallyWithT(t, func(t *assert.CollectT) { // wait until the connections that created the databases are closed
 				before = uncounted(t)
 				var threads int
 				require.NoError(t, p.DB[0].QueryRow("SHOW GLOBAL STATUS LIKE 'Threads_connected'").Scan(new(string), &threads))

@@ -57,7 +57,7 @@ func (m *measurement) countAlone(ctx context.Context) (trips Trips) {
 		}
 		ended := m.Network.Trips()
 		if m.mode.holdsRows && hold.locked {
-			hold.until = ended
+			hold.until = ended // in this mode, the row stays locked until the global transaction ends
 		}
 		if i == 0 {
 			trips.First = ended - began

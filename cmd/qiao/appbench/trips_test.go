@@ -52,7 +52,7 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 	for _, database := range databases[1:] {
 		t.Run(database.name, func(t *testing.T) {
 			t.Parallel()
-			if database.name == "MySQL" { // where the DDL of other tests would make AT check its tables again
+			if database.name == "MySQL" { // use a private server, because the DDL of other tests would make AT check its tables again
 				database.start = testenv.OwnMySQLServers()[1].Database
 			}
 			o := behindANetwork(t, Server{database.driver, database.start(t)}, "hot-counter", "at", "none", "xa")
@@ -73,7 +73,7 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 }
 
 func TestAnInterruptDropsTheDelay(t *testing.T) {
-	for _, left := range []int{1, countedOrders + 1} { // while trips are counted, and afterwards
+	for _, left := range []int{1, countedOrders + 1} { // interrupt while round trips are being counted, and afterwards
 		ctx, interrupt := context.WithCancel(t.Context())
 		t.Cleanup(interrupt)
 		var progress strings.Builder

@@ -20,6 +20,8 @@ const (
 	wideOperator = "订单服务"
 )
 
+// wideTables is the schema of the workload "wide". Each table has the fields database, name, columns, rows and values,
+// in that order.
 var wideTables = []table{
 	{0, "product", `id BIGINT PRIMARY KEY, sku VARCHAR(32) NOT NULL UNIQUE, title VARCHAR(128) NOT NULL, subtitle VARCHAR(255),
 		brand VARCHAR(64), category VARCHAR(64), spec VARCHAR(128), unit VARCHAR(8), origin VARCHAR(64),
@@ -76,6 +78,8 @@ func wideOrder(id int64, random *rand.Rand) Order {
 	total := goods + freight
 	now := wideEpoch.Add(time.Duration(id) * 137 * time.Millisecond)
 	number := "SO" + strconv.FormatInt(2026_0618_0000_0000+id, 10)
+
+	// insert builds an INSERT of a row whose id is the order's id, and fills in its audit columns.
 	insert := func(table, columns string, values ...any) Statement {
 		return rowOf(table, "id = ?", id).insert("id, "+columns+", "+auditNames, append(values, wideOperator, now, wideOperator, now, int64(1))...)
 	}

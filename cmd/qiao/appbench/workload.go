@@ -36,8 +36,8 @@ type table struct {
 	values func(i int64) string
 }
 
-// account is the sum of the SQL expression term over a table, such as SUM(n * id) of stock. Only committed orders may
-// change it.
+// account is the sum of an SQL expression over a table, such as SUM(n * id) of stock. Only committed orders may change
+// it.
 type account struct {
 	database    int
 	table, term string
@@ -84,7 +84,7 @@ func Select[T fmt.Stringer](all []T, names []string) (selected []T, err error) {
 		known = append(known, item.String())
 	}
 	if len(names) == 0 {
-		names = []string{""}
+		names = []string{""} // an empty list is reported like an unknown name
 	}
 	for _, name := range names {
 		switch i := slices.Index(known, name); {

@@ -30,12 +30,13 @@ const (
 type caller struct {
 	o    Options
 	conn *rpc.Conn
-	// web carries the requests if Options.Participant is set. conn then serves only to detect that the server is gone.
+	// httpConn carries the requests if Options.Participant is set. conn then serves only to detect that the server is
+	// gone.
 	web     *httpConn
 	target  string // address of the server
 	counts  *tally
 	nextRow *atomic.Int64 // nextRow is shared by all callers, and gives every branch a distinct row.
-	arrived *atomic.Int64 // arrived is shared by all callers, and counts the transactions scheduled under Options.Rate.
+	arrived *atomic.Int64 // scheduled is shared by all callers, and counts the transactions scheduled under Options.Rate.
 	random  *rand.Rand
 }
 
@@ -66,7 +67,7 @@ func (c *caller) run(ctx context.Context, start time.Time) error {
 		case committed:
 			c.counts.latency.add(time.Since(begin))
 			c.counts.committed.Add(1)
-		case err == nil:
+		case err == nil: // rolled back after a lock conflict
 			c.counts.conflicts.Add(1)
 		case c.conn.Err() != nil:
 			c.counts.fail(err)
@@ -128,6 +129,8 @@ func (c *caller) transaction(ctx context.Context) (committed bool, err error) {
 	return true, nil
 }
 
+// rollback rolls a transaction back. registered is the number of its branches, each of which will get a phase-two
+// request.
 func (c *caller) rollback(ctx context.Context, global protocol.Global, registered int) error {
 	done, err := ask[*protocol.GlobalRollbackResult](ctx, c.conn, &protocol.GlobalRollback{Global: global})
 	if err != nil {
@@ -174,7 +177,7 @@ func ask[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Mes
 	return askWith[R](ctx, conn, m, nil)
 }
 
-// askWith is like ask, but also sends the head map, the frame's key-value headers.
+// callTypedWithHead is like callTyped, but also sends the head map, the frame's key-value headers.
 func askWith[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Message, head map[string]string) (R, error) {
 	var none R
 	response, err := conn.Call(ctx, m, head)
@@ -188,6 +191,7 @@ func askWith[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol
 	return result, nil
 }
 
+// resultError returns an error if the server's result reports a failure.
 func check(r protocol.TxResult) error {
 	if r.Code != protocol.ResultSuccess {
 		return fmt.Errorf("the server answers %s: %s", r.Exception, r.Message)

@@ -58,8 +58,8 @@ func (h *histogram) quantileMS(q float64) float64 {
 	return 0
 }
 
-// latencies collects the latencies of all callers. now covers the current progress interval, and before covers all
-// earlier intervals.
+// latencies collects the latencies of all callers. current covers the current progress interval, and earlier covers all
+// intervals before it.
 type latencies struct {
 	mu          sync.Mutex
 	before, now histogram

@@ -32,6 +32,7 @@ type httpConn struct {
 	reader *bufio.Reader
 }
 
+// httpResponse holds the fields that the load generator reads from the JSON responses of the HTTP API.
 type httpAnswer struct {
 	XID, Status, Message, Remedy string
 	Done                         bool
@@ -61,6 +62,8 @@ func (c *caller) httpTransaction(ctx context.Context) (committed bool, err error
 	return true, nil
 }
 
+// post sends a POST request to a path below /api/v2/transactions. It opens the caller's HTTP connection if necessary,
+// and closes it after an I/O error.
 func (c *caller) post(ctx context.Context, path, body string) (answer httpAnswer, err error) {
 	if c.web == nil {
 		nc, err := c.o.dial(ctx, c.target)

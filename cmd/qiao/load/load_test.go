@@ -25,16 +25,17 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// moment is a short load: callers end the transactions that they have begun.
+// shortRun is the duration of a short load. When it is over, the callers still finish the transactions that they have
+// begun.
 const moment = 500 * time.Millisecond
 
-// startResponder serves until the test ends.
+// startResponder starts a Responder that serves until the test ends.
 func startResponder(t *testing.T, branches int) (target string, r *Responder) {
 	target, r, _ = startMortalResponder(t, branches)
 	return target, r
 }
 
-// startMortalResponder returns how to end it, too.
+// startStoppableResponder is like startResponder, but also returns a function that stops the Responder.
 func startMortalResponder(t *testing.T, branches int) (target string, r *Responder, end func()) {
 	file, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
@@ -53,8 +54,8 @@ func startMortalResponder(t *testing.T, branches int) (target string, r *Respond
 	return listener.Addr().String(), r, cancel
 }
 
-// Every step of the load reaches the server and comes back: the counts on both
-// sides agree.
+// Every request of the load reaches the server and gets a response, so the counts of the load generator and of the
+// server agree.
 func TestRunCountsWhatTheServerDid(t *testing.T) {
 	for _, test := range []struct {
 		mode     Mode
@@ -81,7 +82,8 @@ func TestRunCountsWhatTheServerDid(t *testing.T) {
 			require.Zero(t, report.Errors)
 			require.Equal(t, report.Committed*uint64(test.branches), report.Registered)
 			require.Equal(t, report.Registered, report.Callbacks)
-			// begin, registrations, commit, and the end of those with branches.
+			// There is one record for the begin, for each registration and for the commit. A transaction with branches
+			// has one more for its end.
 			want := 2 + test.branches + min(1, test.branches)
 			requireBatches(t, want, report)
 			require.Positive(t, report.P50MS)
@@ -90,7 +92,7 @@ func TestRunCountsWhatTheServerDid(t *testing.T) {
 	}
 }
 
-// Several targets share the load, and their figures are added up.
+// The load is spread over several targets, and their metrics are added up.
 func TestRunOnSeveralTargets(t *testing.T) {
 	first, one := startResponder(t, 1)
 	second, two := startResponder(t, 1)
@@ -113,8 +115,8 @@ func TestRunOnSeveralTargets(t *testing.T) {
 	requireBatches(t, 4, report)
 }
 
-// requireBatches allows for the last record of each caller, which may come after the
-// figures were read.
+// requireBatches checks the number of batches per transaction. It allows for the last record of each caller, which may
+// be written after the metrics were read.
 func requireBatches(t *testing.T, want int, report *Report) {
 	t.Helper()
 	require.InDelta(t, want, *report.BatchesPerTx, 0.01+float64(report.Concurrency)/float64(report.Committed))
@@ -125,8 +127,8 @@ func writeMetrics(w http.ResponseWriter, batches float64) {
 		"# HELP x y\nqiao_batches_total " + strconv.FormatFloat(batches, 'f', -1, 64) + "\n"))
 }
 
-// scripted starts a server for one connection that registers every client and
-// answers the rest as the test says.
+// startScriptedServer starts a server for one connection. The server accepts every client's registration, and calls
+// answer for the response to any other request.
 func scripted(t *testing.T, answer func(protocol.Message) protocol.Message) (target string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -155,7 +157,7 @@ func scripted(t *testing.T, answer func(protocol.Message) protocol.Message) (tar
 	return listener.Addr().String()
 }
 
-// On this server every first branch meets a lock.
+// This server refuses every branch registration with a lock conflict.
 func TestLockConflictIsRolledBackAndIsNoError(t *testing.T) {
 	var rollbacks sync.Map
 	target := scripted(t, func(m protocol.Message) protocol.Message {
@@ -183,7 +185,8 @@ func TestLockConflictIsRolledBackAndIsNoError(t *testing.T) {
 	require.True(t, rolledBack)
 }
 
-// A server that refuses everything has no rate: the run fails and says why.
+// If the server refuses every transaction, there is no throughput to report. The run fails, and its error has the
+// server's reason.
 func TestARunThatOnlyFailsNamesTheReason(t *testing.T) {
 	target := scripted(t, func(protocol.Message) protocol.Message {
 		return &protocol.GlobalBeginResult{TxResult: protocol.Failure(protocol.ExceptionBeginFailed, "the disk is full")}
@@ -217,8 +220,8 @@ func TestLostConnectionEndsTheRun(t *testing.T) {
 	require.ErrorContains(t, err, "is a server running there?")
 }
 
-// underLoad calls do when the responder has answered more than the registrations of all
-// connections: the load has begun.
+// underLoad calls do in the background once the load has begun, that is, once the responder has written more records
+// than the registrations of all connections need.
 func underLoad(t *testing.T, r *Responder, do func()) {
 	t.Helper()
 	const registrations = 2 * 4 // a transaction manager and a resource manager on each connection

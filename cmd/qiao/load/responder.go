@@ -136,6 +136,7 @@ func (r *Responder) write(ctx context.Context) error {
 		case <-r.wake:
 		}
 		r.mu.Lock()
+		// Take the waiting steps, and reuse the previous slice for new steps.
 		steps, r.waiting = r.waiting, steps[:0]
 		r.mu.Unlock()
 		if need := len(steps) * recordBytes; need > len(records) {

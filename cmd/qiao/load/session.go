@@ -29,7 +29,7 @@ type tally struct {
 	latency latencies
 	// expected counts the branches of decided transactions. Each is due one phase-two request.
 	expected atomic.Uint64
-	// firstError is the first error passed to fail.
+	// firstError is the first error passed to countError.
 	firstError atomic.Pointer[error]
 }
 
@@ -86,9 +86,9 @@ func register(ctx context.Context, conn *rpc.Conn, o Options, target string) err
 	return nil
 }
 
-// refusal returns the reason why the server refused a registration. The server explains a problem with credentials only
-// to clients that announce Qiao's extensions, which the load generator does not always do. If answer has no reason,
-// refusal therefore registers again with the extensions.
+// refusalReason returns the reason why the server refused a registration. The server explains a problem with
+// credentials only to clients that announce Qiao's extensions, which the load generator does not always do. If response
+// has no reason, refusalReason therefore registers again with the extensions.
 func refusal(ctx context.Context, conn *rpc.Conn, identity protocol.Identity, token string, answer rpc.Response) error {
 	if ext.ParseWelcome(answer.Head).Reason == "" {
 		asking := ext.Hello{Capabilities: ext.Extended, Token: token}.Head()

@@ -27,7 +27,8 @@ type Set struct {
 	ReadTracker    ReadTracker
 	// DecisionChecker is never nil. If the coordinator lacks it, a fallback that calls CheckLocks is used.
 	DecisionChecker DecisionChecker
-	queue           interface{ Reservations() (bool, bool) }
+	// reservations reports the state of the coordinator's lock queue; see the method Reservations.
+	queue interface{ Reservations() (bool, bool) }
 
 	// Missing names the interfaces of package rm that the coordinator lacks.
 	Missing []string

@@ -48,7 +48,7 @@ func connect(t *testing.T) *client.Client {
 	return c
 }
 
-// open returns a database with 10 in stock, and what Open has logged.
+// open returns a database with a stock of 10, and the log output of datasource.Open.
 func open(t *testing.T, c rm.Coordinator) (*sql.DB, string) {
 	dsn := filepath.Join(t.TempDir(), "db") + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(60000)"
 	plain, err := sql.Open("sqlite", dsn)
@@ -104,7 +104,7 @@ func TestUnwrapKeepsEveryCapability(t *testing.T) {
 	require.Len(t, capability.Of(wrapper{}).Missing, 5)
 }
 
-// A type assertion would miss what is behind a wrapper, or panic.
+// A type assertion on a coordinator would miss the interfaces behind a wrapper, or panic.
 func TestNoOtherPackageAssertsACoordinatorsType(t *testing.T) {
 	require.NoError(t, filepath.WalkDir("../..", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {

@@ -142,6 +142,7 @@ func (a *Account) Displace(ctx context.Context, connect func() error) error {
 // Displacing wraps inner so that each Connect goes through Displace.
 func (a *Account) Displacing(inner driver.Connector) driver.Connector { return displacing{inner, a} }
 
+// displacingConnector is a connector that connects through Account.Displace.
 type displacing struct {
 	driver.Connector
 	account *Account

@@ -71,7 +71,7 @@ func (r *oneNumber) Next(row []driver.Value) error {
 	return nil
 }
 
-// onServer runs a test in virtual time, with a pool for each of n data sources on one server.
+// onServer runs a test in virtual time. It joins n data sources to one fake server, and gives the test a pool for each.
 func onServer(t *testing.T, maxConnections, n int, test func(t *testing.T, s *fakeServer, pools []*Pool)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeServer{maxConnections: maxConnections}
@@ -89,7 +89,7 @@ func onServer(t *testing.T, maxConnections, n int, test func(t *testing.T, s *fa
 	require.Empty(t, servers)
 }
 
-// hold takes n connections of a pool, until release is called.
+// hold takes n connections from a pool, and keeps them until release is called.
 func hold(t *testing.T, p *Pool, n int) (release func()) {
 	var conns []*sql.Conn
 	for range n {

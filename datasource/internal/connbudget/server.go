@@ -30,6 +30,7 @@ const (
 
 // server holds the connection budget of one database server. All accounts for that server share it.
 type server struct {
+	// sources counts the data sources that have joined the budget.
 	sources atomic.Int32
 	// maxConnections is the server's setting, or 0 until it has been read.
 	maxConnections atomic.Int32
@@ -40,7 +41,8 @@ type server struct {
 
 	mu sync.Mutex
 	// holders is the set of holders that may have open connections.
-	holders     map[*holder]struct{}
+	holders map[*holder]struct{}
+	// raisedLimit is a temporary higher limit, which applies until raisedUntil; see stallAfter.
 	raisedLimit int
 	raisedUntil time.Time
 	// roomAt is when a connection was last admitted without raising the limit.
@@ -126,6 +128,8 @@ func (s *server) admit(ctx context.Context, h *holder, queue chan struct{}) erro
 	return err
 }
 
+// waitForRoom waits until the caller is first in queue. It then polls, and closes idle connections of other accounts,
+// until tryAdmit succeeds.
 func (s *server) waitForRoom(ctx context.Context, h *holder, queue chan struct{}) error {
 	began := time.Now()
 	select {

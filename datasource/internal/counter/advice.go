@@ -33,6 +33,7 @@ func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) 
 	if Fallback(&declared, st, given) != "" {
 		return ""
 	}
+	// Advise only the added declarations.
 	declared.Counters = declared.Counters[len(t.Counters):]
 	return Declaration(&declared)
 }

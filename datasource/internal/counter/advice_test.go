@@ -60,7 +60,7 @@ func TestFollowingTheAdviceMakesADebit(t *testing.T) {
 			{"", "UPDATE stock SET odd = odd - 1"},
 			{"stock.n", "UPDATE stock SET n = n + 1"},
 		}
-		if s.cfg.Dialect != datasource.SQLite { // whose views are read-only
+		if s.cfg.Dialect != datasource.SQLite { // SQLite's views are read-only
 			hopeless = append(hopeless, [2]string{"", "UPDATE shelf SET n = n - 1"})
 		}
 		for _, c := range hopeless {
@@ -70,7 +70,8 @@ func TestFollowingTheAdviceMakesADebit(t *testing.T) {
 	})
 }
 
-// waitOnce has run wait for a row that the statement holds, and get it.
+// waitOnce makes one order wait for a row lock. A first order executes statement, and so holds the row. A second order
+// is passed to run. Once the second order waits, the first commits, and run must then succeed.
 func (s *shop) waitOnce(api *operator.Client, statement string, run func(order) error) {
 	holder := s.begin().exec(statement)
 	waiter := s.begin()

@@ -20,7 +20,7 @@ import (
 )
 
 // Fallback returns the reason why a statement on a table with counters needs an exclusive lock, or "" if the statement
-// is a debit. given must return the value of a placeholder or literal as text.
+// is a debit. valueText must return the value of a placeholder or literal as text.
 func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) string {
 	switch {
 	case t.Unshared != "":

@@ -81,10 +81,10 @@ func TestDebitsAndOtherAccessExcludeEachOther(t *testing.T) {
 	})
 }
 
-// mayDebit reports whether another order gets row 1.
+// mayDebit reports whether another order can debit row 1 without a lock conflict.
 func (s *shop) mayDebit() bool { return !s.conflicts(stamped) }
 
-// keepsRestocks checks that the rollback of a debit keeps what a plain connection has added.
+// keepsRestocks checks that the rollback of a debit keeps the stock that a plain connection has added in the meantime.
 func (s *shop) keepsRestocks() {
 	for _, amount := range []int{1, 50} {
 		s.outside("UPDATE stock SET n = 10")
@@ -116,7 +116,8 @@ func TestALockingReadEndsTheSharingOfItsRow(t *testing.T) {
 	})
 }
 
-// A program that locks one row after another expects its first plain read to see what it has waited for.
+// A program may lock several rows, one after another. Its first plain read must see the changes of the transactions
+// that it has waited for, so a locking read must not start the snapshot.
 func TestALockingReadOfACounterStartsNoSnapshot(t *testing.T) {
 	s := newShop(t, "mysql", testenv.MariaDB(t))
 	o := s.begin()
@@ -230,7 +231,8 @@ func TestWithoutSharedLocksTheUndoStillAdds(t *testing.T) {
 	require.ErrorContains(t, err, "Config.Counters")
 }
 
-// Debits and credits of one row commit and roll back at once. The CHECK would stop the rollback of a spent credit.
+// Concurrent debits and credits of one row commit and roll back. If a debit could spend a pending credit, the rollback
+// of that credit would violate the CHECK constraint.
 func TestAFlashSale(t *testing.T) {
 	declined := errors.New("declined")
 	onEachDatabase(t, func(s *shop) {
@@ -267,7 +269,8 @@ func TestAFlashSale(t *testing.T) {
 	})
 }
 
-// The rollback needs the counter's row, which the waiter has locked in the database.
+// The second order has debited the counter, and waits for an account row that the first order holds. The first order's
+// rollback needs the counter's row, which the second order has locked in the database.
 func TestADebitThatWaitsForARollbackEndsTheSharing(t *testing.T) {
 	s := newShop(t, "mysql", testenv.MariaDB(t))
 	s.outside("CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 0)")
@@ -297,8 +300,8 @@ func TestADebitThatWaitsForARollbackEndsTheSharing(t *testing.T) {
 	third.rollback()
 }
 
-// A rollback that waits for a counter must not hold the lock of a later table: a writer that has the counter may be
-// waiting behind a migration of that table.
+// A rollback that waits for a counter's row must not lock a table that its branch changed later. A migration of that
+// table would wait for the rollback, and the writer that holds the counter's row may be waiting behind the migration.
 func TestAMigrationWhileARollbackWaitsForACounter(t *testing.T) {
 	s := newShop(t, "pgx", testenv.PostgreSQL(t))
 	s.outside("CREATE TABLE journal (id INT PRIMARY KEY)")

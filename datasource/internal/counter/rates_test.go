@@ -19,7 +19,8 @@ import (
 
 var orders = flag.Int("orders", 0, "measure the rate of each pattern with so many orders of each buyer")
 
-// Buyers of one item, of whom a tenth are declined, fail no order. With -orders it is the benchmark of docs/counters.md.
+// Concurrent buyers order the same item, and a tenth of the payments are declined. No order may fail for any other
+// reason. With the flag -orders, this test is the benchmark of docs/counters.md.
 func TestPatterns(t *testing.T) {
 	t.Run("MariaDB", func(t *testing.T) { runPatterns(newShop(t, "mysql", testenv.MariaDB(t))) })
 	t.Run("PostgreSQL", func(t *testing.T) { runPatterns(newShop(t, "pgx", testenv.PostgreSQL(t))) })
@@ -37,7 +38,7 @@ func runPatterns(s *shop) {
 	for _, p := range []struct {
 		name, counters string
 		branches       [][]string
-		n, m           int // what an order changes
+		n, m           int // the amounts by which one order changes the columns n and m
 	}{
 		{"a plain debit", "stock.n", [][]string{{take}}, -1, 0},
 		{"debit and tally in one statement", "stock.n, stock.m up", [][]string{{sell}}, -1, 1},
@@ -79,7 +80,7 @@ func runPatterns(s *shop) {
 	}
 }
 
-// buy runs one order, and reports whether it has committed.
+// buy runs one order in a global transaction, and reports whether it committed.
 func (s *shop) buy(branches [][]string, payment time.Duration, decline bool) bool {
 	declined := errors.New("declined")
 	err := s.client.TM().Run(s.Context(), tm.Options{Timeout: 5 * time.Minute}, func(ctx context.Context) (err error) {
@@ -93,7 +94,7 @@ func (s *shop) buy(branches [][]string, payment time.Duration, decline bool) boo
 				return err
 			}
 		}
-		time.Sleep(payment) // stands for the payment call
+		time.Sleep(payment) // simulates the call to the payment service
 		if decline {
 			return declined
 		}

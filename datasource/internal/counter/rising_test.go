@@ -23,14 +23,15 @@ const (
 	sell  = "UPDATE stock SET n = n - 1, m = m + 1 WHERE id = 1 AND n >= 1"
 )
 
-// declare opens the database as a service with other counters, which waits for no lock.
+// declare reopens the database as a service that declares the given counters, and that gives up on a lock almost at
+// once.
 func (s *shop) declare(counters string) {
 	s.cfg.Counters = counters
 	s.cfg.LockWait = time.Millisecond
 	s.open(s.client.RM())
 }
 
-// conflicts reports whether another order has to wait with a statement.
+// conflicts reports whether the statement fails with a lock conflict when a new order runs it.
 func (s *shop) conflicts(statement string) bool {
 	o := s.begin()
 	defer o.rollback()
@@ -96,7 +97,7 @@ func TestOppositeChangesNeverShare(t *testing.T) {
 		assert.True(t, s.conflicts(spend), counters)
 	}
 	s.outside("UPDATE stock SET m = m + 100")
-	pending.rollback() // by a service that declares nothing
+	pending.rollback() // the service that runs the rollback declares no counters
 	assert.Equal(t, "110", s.stock("m"))
 
 	for _, s.cfg.Counters = range []string{"stock.m down", "up", "stock.m up up", "stock.m, stock.M up"} {
@@ -118,7 +119,8 @@ func TestWhichChecksLetTalliesShare(t *testing.T) {
 	}
 }
 
-// Only a writer outside can take away what the undo has to subtract.
+// The undo of an increment subtracts its amount. If a writer outside of any global transaction has lowered the counter
+// so far that the subtraction is impossible, the undo must leave the row unchanged.
 func TestAnUndoThatCannotSubtractChangesNothing(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
 		columns := "n INT CHECK (n >= 0), m BIGINT, small SMALLINT"
@@ -128,7 +130,7 @@ func TestAnUndoThatCannotSubtractChangesNothing(t *testing.T) {
 			columns, lowest["small"] = columns+" UNSIGNED", "0"
 			cfg, err := mysql.ParseDSN(s.cfg.DSN)
 			require.NoError(s, err)
-			cfg.Params = map[string]string{"sql_mode": "''"} // which clips values
+			cfg.Params = map[string]string{"sql_mode": "''"} // without strict mode, MySQL clips values that are out of range
 			s.cfg.DSN = cfg.FormatDSN()
 		case datasource.PostgreSQL:
 			lowest["small"] = "-32768"
@@ -170,7 +172,7 @@ func TestAThresholdUpdateWaitsOnlyIfItMatches(t *testing.T) {
 		last := s.begin()
 		require.ErrorIs(s, last.tryTx(sell, mark+"n = 0"), tm.ErrLockConflict)
 		last.rollback()
-		s.begin().inTx(sell).rollback() // sharing goes on
+		s.begin().inTx(sell).rollback() // debits can still share the row
 		pending.commit()
 		last = s.begin().inTx(sell, mark+"n = 0")
 		require.Equal(s, "out", s.stock("note"))

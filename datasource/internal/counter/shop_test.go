@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// shop is a database whose table stock has the counters n and m, and a coordinator.
+// shop is the test fixture: a coordinator, and a database whose table stock has the counters n and m.
 type shop struct {
 	*testing.T
 	address   string
@@ -75,7 +75,7 @@ func (s *shop) open(c rm.Coordinator) {
 	require.NoError(s, err)
 }
 
-// create makes the table anew, with 10 of each counter in row 1.
+// create drops and recreates the table stock. In row 1, both counters start at 10.
 func (s *shop) create(columns string) {
 	s.outside("DROP TABLE IF EXISTS stock", "CREATE TABLE stock (id INT NOT NULL PRIMARY KEY, "+columns+")",
 		"INSERT INTO stock (id, n, m) VALUES (1, 10, 10)")
@@ -150,7 +150,7 @@ func (o order) tryTx(statements ...string) error {
 	return tx.Commit()
 }
 
-// debited reports whether the order has a record that only this SDK reads.
+// debited reports whether the order's undo record has the serializer qiao-v2, which marks a debit.
 func (o order) debited() bool {
 	return strings.Contains(o.value("SELECT context FROM undo_log WHERE xid = '"+o.tx.XID()+"'"), "serializer=qiao-v2")
 }

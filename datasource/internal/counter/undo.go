@@ -114,6 +114,7 @@ func refunded(now, before, after any) any {
 	return nil
 }
 
+// difference returns before - after. exact is false unless both values are exact numbers.
 func difference(before, after any) (_ *big.Rat, exact bool) {
 	a, aExact := number(before)
 	b, bExact := number(after)

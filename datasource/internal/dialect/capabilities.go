@@ -73,7 +73,7 @@ type Capabilities struct {
 	CatalogSnapshots bool
 
 	// SavepointsHideAborts means that the server may roll a transaction back between two statements, and that setting a
-	// savepoint then lets the transaction go on without an error.
+	// savepoint then lets the transaction continue without an error.
 	SavepointsHideAborts bool
 
 	// Pipelining means that it is safe to send several statements in one round trip.

@@ -2,6 +2,7 @@ package dialect
 
 import "regexp"
 
+// imitatorNames matches the names of products that speak MySQL's protocol, but are neither MySQL nor MariaDB.
 var imitations = regexp.MustCompile(`(?i)OceanBase|seekdb|TiDB|Vitess|ShardingSphere|ProxySQL`)
 
 // ImitatesMySQL reports whether a version string belongs to a product that only imitates MySQL. That is either a server

@@ -30,6 +30,7 @@ func CanonicalInteger(value any) (any, bool) {
 	return CanonicalDecimal(value, maxDigits, 0)
 }
 
+// plainDecimal matches a number without an exponent. Its groups are the sign, the whole part and the fraction.
 var plainDecimal = regexp.MustCompile(`^(-?)(\d+)(?:\.(\d*))?$`)
 
 // CanonicalDecimal writes a number with scale digits after the point. It reports false if the number is not written in

@@ -50,9 +50,10 @@ type autocommitCall struct {
 	scope Scope
 	work  func(*Tx) error
 
-	// taken names the rows that the previous transaction failed to lock. It is nil if there are no rows to wait for.
+	// takenRows names the rows that the previous transaction failed to lock. It is nil if there are no rows to wait
+	// for.
 	taken *rowlock.Taken
-	// pause is the current wait for the rows in taken. It spans all polling intervals.
+	// pause is the current wait for the rows in takenRows. It spans all polling intervals.
 	pause *rowlock.Pause
 	// poll asks the coordinator for the rows once, as a part of pause. again is true if they are still taken and
 	// further waiting may help.
@@ -60,7 +61,7 @@ type autocommitCall struct {
 }
 
 // runUntil runs the work in a new transaction. If that fails on global locks and the coordinator supports waiting, it
-// waits for the rows and tries again, until the deadline end.
+// waits for the rows and tries again, until the deadline.
 func (a *autocommitCall) runUntil(ctx context.Context, end time.Time) error {
 	for {
 		t := a.conn.newTx(a.kind, a.scope)
@@ -80,6 +81,7 @@ func (a *autocommitCall) runUntil(ctx context.Context, end time.Time) error {
 	}
 }
 
+// runOnce begins t, runs the work in it, and commits. If the work fails, it rolls t back.
 func (a *autocommitCall) runOnce(ctx context.Context, t *Tx) error {
 	if err := t.begin(ctx); err != nil {
 		return err
@@ -90,8 +92,8 @@ func (a *autocommitCall) runOnce(ctx context.Context, t *Tx) error {
 	return t.Commit(ctx)
 }
 
-// awaitTaken waits for the rows in a.taken, and reserves them for the transaction next if the coordinator supports
-// reservations.
+// awaitTaken waits for the rows in a.takenRows. If the coordinator supports reservations, it reserves the rows for
+// next, the transaction that runs next.
 func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Duration) error {
 	if a.pause == nil {
 		a.startPause(ctx)
@@ -112,6 +114,7 @@ func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Dur
 	return err
 }
 
+// startPause begins the wait for the rows in a.takenRows. It sets a.pause and a.poll.
 func (a *autocommitCall) startPause(ctx context.Context) {
 	ctx, a.pause = rowlock.StartPause(ctx, &a.conn.session, poolwatch.Waiter{XID: a.scope.XID}, a.taken.Keys.String(), !a.conn.broken)
 	a.poll = func(next *Tx, wait time.Duration) (bool, error) {

@@ -25,6 +25,7 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 		return nil, err
 	}
 	defer func() { op.Done(err) }()
+
 	all := func(t *Tx) (err error) {
 		err = t.asOneCall(ctx, func() (err error) {
 			results, err = t.executeBatch(ctx, batch)
@@ -38,7 +39,7 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 		return results, err
 	}
 	err = c.autocommit(ctx, txstate.AutocommitCall, scope, all)
-	if err != nil && len(results) == len(batch) {
+	if err != nil && len(results) == len(batch) { // every statement has run, so the error came afterwards, as from the commit
 		results = nil
 	}
 	return results, err

@@ -25,12 +25,14 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		t.op.Done(err)
 	}()
 	defer t.end()
+
 	changed := len(t.journal.Changes()) > 0
 	if t.needsSentinel() && !t.state.Failed() && (changed || t.journal.Unimaged) {
 		if err := t.checkSentinel(ctx); err != nil {
 			return t.conn.markDeadlock(t.abort(wrap.NotRepeatable(err)))
 		}
 	}
+
 	switch {
 	case !t.state.Scope().Protected():
 		return t.inner.Commit()
@@ -39,6 +41,7 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 	case changed && !t.state.Scope().LocksOnly:
 		return t.conn.markDeadlock(t.commitBranch(ctx))
 	case changed, t.journal.Unimaged:
+		// Outside of a global transaction no branch is registered, but the changed rows must be free of global locks.
 		if err := t.locks.AwaitFree(ctx, lockkey.Exclusive(t.journal.Locks.String())); err != nil {
 			return t.abort(fmt.Errorf("check the global locks before the local COMMIT: %w", err))
 		}

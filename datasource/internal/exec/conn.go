@@ -132,6 +132,7 @@ func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strate
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
 	call.LocksReads, err = c.mustLock(ctx, scope, r.Parsed)
 	if call.LocksReads && c.source.PresetReads {
+		// canLock takes mustLock's error as the obstacle, and may turn it into a warning.
 		call.LocksReads, err = c.canLock(ctx, r, err)
 	}
 	if err != nil {
@@ -171,6 +172,8 @@ func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, un
 	return c.executeAutocommit(ctx, scope, call)
 }
 
+// executeAutocommit runs a statement in an implicit transaction. A plain query that may run twice, or whose result is
+// checked, needs no transaction in the database; see txstate.AutocommitQuery.
 func (c *Conn) executeAutocommit(ctx context.Context, scope Scope, call strategy.Call) (result Result, err error) {
 	kind := txstate.AutocommitStatement
 	if !plan.Protected(call.Request.Parsed) && (call.MayRunTwice || call.ChecksReads) {

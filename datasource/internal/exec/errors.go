@@ -30,7 +30,7 @@ var entries = errdoc.Table{
 	{Sentinel: wrap.ErrMismatch, Entry: errdoc.ContextMismatch},
 }
 
-// withPointer appends a pointer to the error reference to err's message, if entries has a match.
+// withDocLink appends a pointer to the error reference to err's message, if errorDocEntries has a match.
 func withPointer(err error) error {
 	switch err.(type) {
 	case *rm.LockConflict, *rm.Unavailable: // left unwrapped, because programs may use type assertions on these

@@ -52,6 +52,7 @@ func (c *Conn) Explain(ctx context.Context, query string, args []any) (Explanati
 	return e, err
 }
 
+// explain implements Explain, but returns a refusal as an error.
 func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explanation, err error) {
 	if err := c.readQuoteMode(ctx, query); err != nil {
 		return e, err

@@ -43,7 +43,7 @@ func (c *Conn) withServerError(ctx context.Context, r Request, err error) error 
 		return err
 	})
 	switch {
-	case own == nil:
+	case own == nil: // the server has no objection
 	case c.caps.Embedded || blamesStatement(own):
 		return invalidStatement{fmt.Errorf("%w (%w)", own, err)}
 	case syntax:

@@ -42,7 +42,7 @@ func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement
 		return false, nil
 	}
 	if err := c.checkReplica(ctx, st); err != nil {
-		return false, err // not true: a preset might then run the query without locks
+		return false, err // with true, a preset might run the query without locks
 	}
 	return true, obstacle
 }

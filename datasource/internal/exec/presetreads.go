@@ -118,7 +118,7 @@ type presetRead struct {
 	restarted bool
 	// obstacle is the reason why the statement runs unprotected, or nil.
 	obstacle error
-	// staleTables is the attempt that met an obstacle, if a migration could explain that obstacle. Its cached tables
+	// staleAttempt is the attempt that met an obstacle, if a migration could explain that obstacle. Its cached tables
 	// may need reloading.
 	staleTables *attempt.Attempt
 }

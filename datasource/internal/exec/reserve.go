@@ -137,8 +137,8 @@ func (s *statement) Discard(ctx context.Context, deadlock error) {
 	}
 }
 
-// releaseUnmatched releases the reservations of rows that the statement has not matched. first is the number of grants
-// that the transaction had before the statement.
+// releaseUnmatched releases the reservations of rows that the statement has not matched. earlierGrants is the number of
+// grants that the transaction had before the statement.
 func (s *statement) releaseUnmatched(ctx context.Context, first int) {
 	l := &s.tx.locks
 	if !l.GrantedSince(first) {

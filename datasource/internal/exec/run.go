@@ -62,7 +62,7 @@ func (t *Tx) strategyEnv(a *attempt.Attempt) strategy.Env {
 	return strategy.Env{Attempt: a, Progress: &a.Progress, State: &t.state, Locks: &t.locks, Session: &t.conn.session, Journal: &t.journal}
 }
 
-// undo reverts the attempt a as the decision d prescribes. failure is the error that ended the attempt.
+// undoAttempt reverts the attempt a as the decision prescribes. failure is the error that ended the attempt.
 func (t *Tx) undo(ctx context.Context, a *attempt.Attempt, d retry.Decision, failure error) error {
 	switch {
 	case d.Next == retry.Wait:

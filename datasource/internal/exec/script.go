@@ -36,9 +36,10 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 		r.Parsed, err = c.parse(r.SQL)
 		return []Request{r}, c.withServerError(ctx, r, err)
 	}
-	whole := &sqlparse.Statement{Kind: sqlparse.Local}
+
+	whole := &sqlparse.Statement{Kind: sqlparse.Local} // stands for the unsplit text
 	protected := false
-	var queries []Request
+	var queries []Request // the queries that a preset can protect only if the text is split
 	for i, text := range texts {
 		st, err := c.parse(text)
 		if err != nil {
@@ -60,6 +61,7 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 		script = append(script, Request{SQL: text, Query: r.Query, Parsed: st})
 		whole.Calls = append(whole.Calls, st.Calls...)
 	}
+
 	r.Parsed = whole
 	if !protected {
 		for _, query := range queries {

@@ -14,7 +14,7 @@ import (
 // executeSegment runs as many statements from the start of batch as possible as one segment, which shares its round
 // trips to the database. It returns their results, up to the first error.
 //
-// If no segment is possible, it runs nothing and returns in oneByOne how many statements the caller must run
+// If no segment is possible, it runs nothing, and unbatchedCount says how many statements the caller must run
 // individually. The same happens if one of AT's own queries fails, so that the error is reported for the statement that
 // caused it.
 func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Result, oneByOne int, _ error) {
@@ -44,15 +44,15 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 		}
 		return a.Failure(retry.Segment, err), err
 	})
-	if err == nil && results == nil {
+	if err == nil && results == nil { // the segment has not run
 		return nil, max(len(g.Steps), 1), nil
 	}
 	t.state.Use()
 	return results, 0, err
 }
 
-// planSegment adds statements from batch to g. It stops at the first statement that needs its own round trips, or that
-// is refused.
+// planSegment adds statements from batch to the segment. It stops at the first statement that needs its own round
+// trips, or that is refused.
 func (t *Tx) planSegment(ctx context.Context, g *strategy.Segment, batch []Request) error {
 	for _, r := range batch {
 		added, err := t.addToSegment(ctx, g, r)
@@ -66,7 +66,7 @@ func (t *Tx) planSegment(ctx context.Context, g *strategy.Segment, batch []Reque
 	return nil
 }
 
-// addToSegment plans r and adds it to g. It returns false if r cannot be part of a segment.
+// addToSegment plans r and adds it to the segment. It returns false if r cannot be part of a segment.
 func (t *Tx) addToSegment(ctx context.Context, g *strategy.Segment, r Request) (bool, error) {
 	c := t.conn
 	// Later statements of the segment are planned before this one runs, so it must not change their meaning. Their rows
@@ -126,8 +126,8 @@ func (t *Tx) reserveSegment(ctx context.Context, g *strategy.Segment) error {
 }
 
 // settleGrants adjusts the reservations after a segment has run. If the segment is the first work of its transaction,
-// it reserves all rows that were changed. It then releases the reserved rows that no statement matched. first is the
-// number of grants before the segment.
+// it reserves all rows that were changed. It then releases the reserved rows that no statement matched. earlierGrants
+// is the number of grants before the segment.
 func (t *Tx) settleGrants(ctx context.Context, g *strategy.Segment, first int) error {
 	l := &t.locks
 	reservesAll := l.TriesFirst() && slices.ContainsFunc(g.Steps, (*strategy.Step).TouchesRows)

@@ -24,9 +24,9 @@ type Source struct {
 	slowHolders answer.SlowHolders
 	// These sets are keyed by the statement's text without its values.
 	//
-	//   - warned holds the statements that have run unprotected, and have been warned about.
-	//   - reloadedFor holds the queries whose tables were reloaded since their last successful check.
-	//   - longLists holds the queries whose last result had too many rows to check.
+	//   - warnedStatements holds the statements that have run unprotected, and have been warned about.
+	//   - reloadedQueries holds the queries whose tables were reloaded since their last successful check.
+	//   - oversizedQueries holds the queries whose last result had too many rows to check.
 	warned, reloadedFor, longLists statementSet
 	warnedOfFallback               sync.Once
 	// warnedOfReplica is set after the warning about a query on a replica, and stops further replica checks. It is

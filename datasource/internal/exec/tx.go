@@ -40,7 +40,7 @@ type Tx struct {
 
 	// inner is the current database transaction.
 	inner DriverTx
-	// began is the time at which inner was opened.
+	// began is the time at which driverTx was opened.
 	began time.Time
 	// reopen opens a new database transaction, with the context that the application used to begin the Tx.
 	reopen func() error
@@ -83,6 +83,7 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	return t, t.begin(ctx)
 }
 
+// begin opens the database transaction, and makes t the connection's current transaction.
 func (t *Tx) begin(ctx context.Context) error {
 	t.ctxErr = ctx.Err
 	t.reopen = func() error { return t.open(ctx) }
@@ -157,7 +158,7 @@ func (t *Tx) join(ctx context.Context) error {
 	t.locks.SetOwner(ctx)
 	t.joinable = false
 	switch {
-	case t.locksDatabase() && !locked:
+	case t.locksDatabase() && !locked: // begin again, this time with the write lock
 		if err := t.state.Reset(t.inner.Rollback()); err != nil {
 			return err
 		}

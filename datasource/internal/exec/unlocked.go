@@ -16,7 +16,8 @@ import (
 const (
 	// statementsPerGeneration bounds the memory of a statementSet.
 	statementsPerGeneration = 4096
-	maxLoggedQuery          = 500
+	// maxLoggedQuery limits the length of a statement's text in a warning.
+	maxLoggedQuery = 500
 )
 
 // statementSet is a bounded set of statement texts, stored as hashes. It forgets texts that have not been used
@@ -34,7 +35,8 @@ func (s *statementSet) has(statement string) bool {
 	return s.members.Get(maphash.String(querySeed, statement))
 }
 
-// set adds or removes a statement, and reports whether it was a member.
+// update adds the statement to the set if member is true, and removes it otherwise. It reports whether the statement
+// was a member before.
 func (s *statementSet) set(statement string, member bool) (was bool) {
 	key := maphash.String(querySeed, statement)
 	s.mu.Lock()

@@ -48,8 +48,8 @@ type topology struct {
 	// identity is the identity query. It is empty for clusters, where reaching a different server does not suggest lost
 	// commits.
 	identity string
-	// readShared sets the Catalog or Cluster field of a sighting. These fields are equal for all resource names that
-	// lead to the same database. readShared may be nil.
+	// readClusterOrCatalog sets the Catalog or Cluster field of a sighting. These fields are equal for all resource
+	// names that lead to the same database. The function may be nil.
 	readShared func(context.Context, *sql.Conn, *ext.Sighting) error
 }
 
@@ -95,10 +95,12 @@ func readVariable(ctx context.Context, conn *sql.Conn, name string) (string, err
 	return value, nil
 }
 
+// readCatalog sets seen.Catalog on PostgreSQL.
 func readCatalog(ctx context.Context, conn *sql.Conn, seen *ext.Sighting) error {
 	return readDigest(ctx, conn, postgresCatalog, "", &seen.Catalog)
 }
 
+// readGroup sets seen.Cluster on a member of a MySQL replication group.
 func readGroup(ctx context.Context, conn *sql.Conn, seen *ext.Sighting) error {
 	return readDigest(ctx, conn, groupDatabase, "", &seen.Cluster)
 }

@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// interval is the minimum time between two checks. checksAfterUse is the number of checks that follow a call of
-	// Used.
-	interval       = 3 * time.Second
+	// checkInterval is the minimum time between two checks.
+	interval = 3 * time.Second
+	// checksAfterUse is the number of checks that follow a call of Used.
 	checksAfterUse = 20
 	checkTimeout   = 10 * time.Second
 	// announceEvery is how often an unchanged sighting is announced again while the database is in use. It limits how
@@ -106,7 +106,7 @@ func (w *Watcher) Start(ctx context.Context, cfg Config) {
 }
 
 // probe chooses the identity query for this kind of server and runs it. If the query succeeds, probe saves it in
-// w.query for later checks.
+// w.identityQuery for later checks.
 func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, error) {
 	t, err := topologyOf(ctx, conn, w.cfg.Dialect)
 	w.readShared = t.readShared
@@ -121,8 +121,8 @@ func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, erro
 	return seen, nil
 }
 
-// addShared sets the Cluster or Catalog field of the sighting now. If the query fails, it copies both fields from the
-// previous sighting, before.
+// addClusterOrCatalog sets the Cluster or Catalog field of the current sighting. If the query fails, it copies both
+// fields from the previous sighting.
 func (w *Watcher) addShared(ctx context.Context, conn *sql.Conn, now *ext.Sighting, before ext.Sighting) {
 	if w.readShared != nil && w.readShared(ctx, conn, now) != nil {
 		now.Cluster = before.Cluster
@@ -221,10 +221,11 @@ func (w *Watcher) check(ctx context.Context) (found bool) {
 		// connections open. And if the pool was empty, an idle connection would take a slot from the application behind
 		// a pooler.
 		if !found || empty {
-			_ = conn.Raw(func(any) error { return driver.ErrBadConn })
+			_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // makes database/sql discard the connection
 		}
 		_ = conn.Close()
 	}()
+
 	if w.untilProbe > 0 {
 		w.probeAgain(ctx, conn)
 	}
@@ -233,6 +234,8 @@ func (w *Watcher) check(ctx context.Context) (found bool) {
 	if w.query != "" {
 		now, sinceReplay, err = identify(ctx, conn, w.query)
 		if now.Server == "" {
+			// The query has failed, or the server is not the primary. The latter counts as a successful check only if
+			// no primary was seen before.
 			return err == nil && before.Server == ""
 		}
 	}
@@ -261,10 +264,12 @@ func (w *Watcher) record(ctx context.Context, now ext.Sighting, database string,
 	w.database = database
 	announce := w.announce
 	w.mu.Unlock()
+
 	if announce != nil && due {
 		w.announced = now.At
 		announce(hazards...)
-	} else if hazards != nil { // There is no callback if a wrapper hides the resource from its client, so report the hazard directly.
+	} else if hazards != nil {
+		// There is no callback if a wrapper hides the resource from its client, so report the hazard directly.
 		hazard.Report(ctx, hazards[0])
 	}
 }

@@ -21,9 +21,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// hazardsOf returns a function that checks the database once, and returns what that has reported.
+// hazardsOf returns a function that checks the database once, and returns the hazards that the check has reported.
 func hazardsOf(t *testing.T, w *Watcher) func() []ext.Hazard {
-	w.Close() // the test takes the place of its loop
+	w.Close() // Stop the polling loop, because the test runs the checks itself.
 	return func() (found []ext.Hazard) {
 		w.AnnounceBy(func(hazards ...ext.Hazard) { found = hazards })
 		require.Eventually(t, func() bool { return w.check(t.Context()) }, time.Minute, time.Millisecond)
@@ -44,13 +44,14 @@ func TestARestartWithAnotherServerIDIsNoFailover(t *testing.T) {
 	server.Restart()
 	require.Empty(t, check())
 
-	// A promoted replica may have the same host name and directory, but it has replayed something.
+	// A promoted replica may have the same host name and data directory, but its replication position differs.
 	_, err = db.Exec("SET GLOBAL server_id = 3, GLOBAL gtid_slave_pos = '0-2-100'")
 	require.NoError(t, err)
 	require.Len(t, check(), 1)
 }
 
-// interrupted is a connector whose next queries with a certain text fail.
+// interrupted is a connector that fails the next few queries that contain text. failures is the number of failures
+// left.
 type interrupted struct {
 	driver.Connector
 	text     string

@@ -19,7 +19,7 @@ type Set struct {
 	// text lists the rows in Seata's lock key format. For example, "a:1,2;b:1" means rows 1 and 2 of table a, and row 1
 	// of table b. Shared rows come first, and exclusive rows last.
 	text string
-	// shared is the length in bytes of the prefix of text that lists the shared rows of the default lock group, "".
+	// sharedBytes is the length of the prefix of text that lists the shared rows of the default lock group, "".
 	shared int
 	// groups gives the name and the end offset of each further section of shared rows in text.
 	groups protocol.LockGroups

@@ -45,7 +45,7 @@ func (c *Cache[V]) Put(text string, value V) (evicted V, ok bool) {
 	if len(text) > maxText {
 		return value, true
 	}
-	ok = len(*c) == capacity
+	ok = len(*c) == capacity // a full cache evicts its oldest entry
 	if ok {
 		evicted = (*c)[0].Value
 		*c = slices.Delete(*c, 0, 1)

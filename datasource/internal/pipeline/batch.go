@@ -103,6 +103,8 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 	if err != nil {
 		return nil, err
 	}
+
+	// Only queries have result sets. Put each result set at the index of its step.
 	answers := make([][][]any, sent)
 	for i := range answers {
 		if steps[i].Kind == Query {

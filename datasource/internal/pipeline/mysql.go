@@ -23,7 +23,8 @@ type scriptConn struct {
 	format argumentFormat
 	// bound counts the user variables and temporary prepared statements that earlier texts have left in the session.
 	bound bindings
-	kept  keptStatements
+	// kept is the cache of statements that earlier texts have prepared with the SQL command PREPARE.
+	kept keptStatements
 	// cache is the caller's cache of prepared statements. It is nil unless Ration was called.
 	cache StatementCache
 	// scratch is reused by each call of Change.
@@ -69,8 +70,8 @@ func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.
 // rowReader reads all rows of the current result set. It does not close them, because more result sets may follow.
 type rowReader func(driver.Rows) ([][]any, error)
 
-// results runs a multi-statement text that contains n queries, and returns the rows of each. After an error it returns
-// the results that were read completely.
+// queryResultSets runs a multi-statement text that contains resultSetCount queries, and returns the rows of each. After
+// an error it returns the results that were read completely.
 func (c *scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int, read rowReader) (answers [][][]any, err error) {
 	rows, err := c.mysqlConn.QueryContext(ctx, text, args)
 	if err != nil {
@@ -123,9 +124,9 @@ func (c *scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (e
 	}
 	_, err = c.mysqlConn.ExecContext(ctx, string(text)+"; COMMIT", nil)
 	if wrap.RefusedByMySQL(err) || errors.Is(err, driver.ErrBadConn) {
-		return err, nil
+		return err, nil // The transaction has certainly not committed.
 	}
-	return nil, err
+	return nil, err // After any other error, the outcome is unknown.
 }
 
 // Inline returns query with its arguments written as literals, and false if that is not safe. Package sidepool uses it
@@ -142,8 +143,9 @@ func inlined(query string, args []any) (string, bool) {
 	return string(text), ok
 }
 
-// appendInlined implements inlined, writing into the empty buffer text. It returns nil and false if the statement
-// cannot be inlined. If blobs is true, it also accepts []byte arguments, which must be meant for binary columns.
+// appendInlined implements inlineArguments, writing into the empty buffer text. It returns nil and false if the
+// statement cannot be inlined. If allowBlobs is true, it also accepts []byte arguments, which must be meant for binary
+// columns.
 func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, bool) {
 	if strings.Contains(query, ";") || strings.Count(query, "?") != len(args) {
 		return nil, false // The text may have several statements, or a question mark inside a string literal.

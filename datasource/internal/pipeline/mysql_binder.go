@@ -164,7 +164,7 @@ func valuesOf(args []driver.NamedValue) []any {
 }
 
 // addInterpolated appends a statement whose arguments the driver will interpolate. If the session could misread the
-// driver's escaping, it adds a check for that (see misreading).
+// driver's escaping, it adds a check for that (see unsafeEscapingCondition).
 func (b *binder) addInterpolated(query string, args []any) bool {
 	const longestNumberOrTime = 32
 	for _, arg := range args {
@@ -225,6 +225,7 @@ func (b *binder) nameOf(query string, args []any) (name string, prepared bool) {
 	return statementName(b.temporary - 1), false
 }
 
+// costOf estimates the server's work for one user variable that holds value. See maxCost.
 func costOf(value any) int {
 	text, _ := textOf(value)
 	return variableCost + len(text) + backslashCost*strings.Count(text, `\`)

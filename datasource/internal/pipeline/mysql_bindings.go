@@ -15,6 +15,7 @@ import (
 // returns to its pool.
 type bindings struct{ variables, statements int }
 
+// appendVariable appends the name of the user variable with index i, such as @qiao_0.
 func appendVariable(dst []byte, i int) []byte {
 	return strconv.AppendInt(append(dst, "@qiao_"...), int64(i), 10)
 }
@@ -47,7 +48,7 @@ func (b bindings) release() []string {
 }
 
 // sendBound sends one text that consists of the statement first (if it is not empty), the statements of b, and the
-// statements that remove b's arguments from the session. n is the number of queries in the text.
+// statements that remove b's arguments from the session. queryCount is the number of queries in the text.
 //
 // After an error it returns the results that were read completely. If the error is driver.ErrSkip, nothing was sent.
 func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, n int, read rowReader) ([][][]any, error) {

@@ -78,6 +78,8 @@ const summaryColumns = 2
 func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
 	defer func() { c.scratch = scratch{} }() // Clear the buffers afterwards, because they refer to the application's values.
 	c.reviewQuota(ctx)
+
+	// Build the text.
 	b := binder{argumentFormat: c.format, kept: &c.kept, body: c.scratch.body[:0]}
 	b.interpolates = b.interpolates && !change.Prepared
 	if change.ZeroGenerates {
@@ -118,6 +120,8 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 		a.After = results[n+1:]
 		return a, a.readSummary(results[n])
 	}
+
+	// The summary is in the first columns of the After query. Read it, and then remove these columns.
 	a.After = results[n:]
 	rows := a.After[0]
 	if len(rows) > 0 {
@@ -138,7 +142,9 @@ func isOfAWrite(err error) bool {
 		checkOfMySQL, checkOfMariaDB                             = 3819, 4025
 	)
 	switch wrap.MySQLNumber(err) {
-	case notNull, duplicate, outOfRange, noDefault, tooLong, hasChildren, noParent, hasChildrenHidden, noParentHidden, checkOfMySQL, checkOfMariaDB:
+	case notNull, duplicate, outOfRange, noDefault, tooLong,
+		hasChildren, noParent, hasChildrenHidden, noParentHidden,
+		checkOfMySQL, checkOfMariaDB:
 		return true
 	}
 	return false
@@ -155,6 +161,7 @@ func isAboutData(err error) bool {
 		slices.Contains([]uint16{truncated, noDefault, wrongValue, checkViolated}, e.Number))
 }
 
+// readSummary sets Affected and GeneratedKey from the result of summaryQuery.
 func (a *Answers) readSummary(rows [][]any) error {
 	if len(rows) != 1 || len(rows[0]) != summaryColumns {
 		return fmt.Errorf("the count of changed rows came as %d rows of another query", len(rows))

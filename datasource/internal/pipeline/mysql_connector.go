@@ -24,6 +24,7 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if own.MaxAllowedPacket > 0 {
 		own.MaxAllowedPacket = max(own.MaxAllowedPacket, mysql.NewConfig().MaxAllowedPacket)
 	}

@@ -19,6 +19,7 @@ type keptStatements struct {
 	slots []keptSlot
 	// clock is incremented on each use of a slot, to find the least recently used slot.
 	clock uint64
+	// types computes the signatures of arguments, which are part of the cache's keys.
 	types ArgumentTypes
 }
 
@@ -43,6 +44,7 @@ var keptNames = numbered("qiao_kept_", maxKept)
 
 func keptName(slot int) string { return keptNames[slot] }
 
+// numberedNames returns n names that consist of prefix and a number, starting from 0.
 func numbered(prefix string, n int) []string {
 	names := make([]string, n)
 	for i := range names {
@@ -70,7 +72,7 @@ func (k *keptStatements) sessionCheck() string {
 
 // take returns the slot of a cached statement, or assigns a slot to a new statement. earlier lists the slots that the
 // same text already uses, which cannot be evicted. ok is false if the statement must not be cached, or no slot is
-// available. The caller must call settle after it has sent the text.
+// available. The caller must call recordOutcome after it has sent the text.
 func (k *keptStatements) take(query string, args []any, earlier []keptUse) (use keptUse, ok bool) {
 	use.key = keptKey{query, k.types.Of(query, args)}
 	use.slot = slices.IndexFunc(k.slots, func(s keptSlot) bool { return s.key == use.key })

@@ -38,13 +38,15 @@ type statementQuota struct {
 	// credit is the number of statements that may still be added before the next count.
 	credit int
 	// scarce is true if connections must release their cached statements.
-	scarce    bool
+	scarce bool
+	// recountAt is the time at which the latest count expires.
 	recountAt time.Time
 }
 
 // statementCount holds the server's Prepared_stmt_count, max_prepared_stmt_count and max_connections.
 type statementCount struct{ used, limit, maxConnections int }
 
+// update recomputes the quota from a new count of the server's prepared statements.
 func (q *statementQuota) update(c statementCount, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -77,7 +79,7 @@ func (q *statementQuota) take() bool {
 	}
 	q.credit--
 	if q.credit == 0 {
-		q.recountAt = time.Time{}
+		q.recountAt = time.Time{} // The count expires now, so that a new count can grant more credit.
 	}
 	return true
 }
@@ -186,6 +188,7 @@ func (c *scriptConn) askForCount(ctx context.Context) (statementCount, error) {
 	return statementCount{int(used), int(limit), int(connections)}, errors.Join(usedErr, limitErr, connectionsErr)
 }
 
+// releaseStatements deallocates the statements of both the connection's own cache and the caller's cache.
 func (c *scriptConn) releaseStatements(ctx context.Context) {
 	for slot := range c.kept.slots {
 		// Send each DEALLOCATE separately. The server does not know a slot whose PREPARE has failed, and that error

@@ -46,6 +46,7 @@ func (a *ArgumentTypes) Of(query string, args []any) string {
 	return string(types)
 }
 
+// operandsOf returns the indexes of the placeholders in query that are operands of arithmetic.
 func (a *ArgumentTypes) operandsOf(query string) map[int]bool {
 	operands, found := a.operands.Take(query)
 	if !found {
@@ -67,6 +68,7 @@ func MayKeep(query, types string) bool {
 	return true
 }
 
+// typeOf returns the type code of an argument that is not an operand. A nil slice gets the same code as nil.
 func typeOf(arg any) byte {
 	switch v := reflect.ValueOf(arg); {
 	case v.Kind() == reflect.Slice && v.IsNil():

@@ -6,7 +6,7 @@
 //
 // Start with [Pipeline] and [Of]. On PostgreSQL, [Pgx] uses the batches of pgx. The MySQL driver has no pipelining, so
 // connections from [NewMySQL] join statements into one multi-statement text. Most of the package deals with the
-// consequences of that: binding arguments (mysql_binder.go), caching prepared statements (mysql_kept.go,
+// consequences of that: binding arguments (mysql_binder.go), caching prepared statements (mysql_prepared_cache.go,
 // mysql_quota.go) and preventing SQL injection (mysql_guard.go).
 package pipeline
 

@@ -14,11 +14,12 @@ const maxShared = 256
 
 // rowTexts copies the values of one row out of a driver's buffer into strings. All short values share one allocation.
 type rowTexts struct {
+	// size is the total length of the row's short values.
 	size   int
 	shared strings.Builder
 }
 
-// expect reserves space for a value. Call it for every value of the row before the first call of copy.
+// reserve reserves space for a value. Call it for every value of the row before the first call of copy.
 func (r *rowTexts) expect(value []byte) {
 	if len(value) <= maxShared {
 		r.size += len(value)
@@ -77,6 +78,7 @@ func (s *scratch) takeRoomForRow() [][]any {
 	return room
 }
 
+// copyRow copies a row out of the driver's buffer, and converts its []byte values to strings.
 func withTexts(values []driver.Value) []any {
 	var texts rowTexts
 	for _, value := range values {

@@ -52,7 +52,8 @@ type Bound struct {
 	args []driver.NamedValue
 	// leaves counts the variables and temporary statements that must be removed from the session afterwards.
 	leaves bindings
-	uses   []keptUse
+	// uses lists the cached statements that the body executes.
+	uses []keptUse
 }
 
 func (c *scriptConn) CanBind(ctx context.Context) bool {
@@ -107,6 +108,7 @@ func (c *scriptConn) ExecScript(ctx context.Context, statements ...string) (driv
 	return result, err
 }
 
+// execScript joins the statements into one text, runs it, and returns the result of the last statement.
 func (c *scriptConn) execScript(ctx context.Context, statements []string, args []driver.NamedValue) (driver.Result, error) {
 	result, err := c.mysqlConn.ExecContext(ctx, strings.Join(statements, "; "), args)
 	if err != nil {

@@ -26,7 +26,7 @@ type CascadeRefusal struct {
 // of foreign keys, as the executor would if each key had referring rows. updated is nil for a delete. lookup returns
 // the child table of a key, and its errors count as refusals.
 func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.Reference) (*schema.Table, error)) (all []CascadeRefusal) {
-	seen := map[string]bool{}
+	seen := map[string]bool{} // the changes that have been checked, because foreign keys may form cycles
 	var walk func(*schema.Table, []string)
 	walk = func(parent *schema.Table, updated []string) {
 		for _, key := range parent.Cascades(updated) {

@@ -59,6 +59,7 @@ func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 	return all, nil
 }
 
+// isPrimary reports whether a unique index has exactly the columns of the table's primary key.
 func isPrimary(table *schema.Table, key schema.UniqueKey) bool {
 	return slices.EqualFunc(key.Columns, table.PrimaryKey, func(u schema.UniqueColumn, name string) bool { return u.Name == name })
 }

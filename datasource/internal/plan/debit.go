@@ -50,4 +50,5 @@ func (p Plan) Threshold() bool {
 	return len(t.Table.Counters) > 0 && t.View == nil && counter.Threshold(t.Table, t.Statement, p.givenText)
 }
 
+// givenText returns the argument of a placeholder, or the value of a literal, as text.
 func (p Plan) givenText(v sqlparse.Value) string { return dialect.Text(dialect.Plain(p.Given(v))) }

@@ -12,7 +12,7 @@ import (
 // maxPlaceholders is the maximum number of placeholders in one statement.
 const maxPlaceholders = 65535
 
-// firstInsert is the entry point for planning an INSERT. Refinements of the plan call insert directly.
+// planInsert is the entry point for planning an INSERT. Refinements of the plan call chooseInsertStrategy directly.
 //
 // AT must be able to find the new rows. That is a problem if the table has no primary key, or if the key comes from a
 // computed default such as UUID(). firstInsert then rewrites the statement, either to return its rows, or to spell out

@@ -157,6 +157,8 @@ func omittedGenerated(t Target) int {
 	})
 }
 
+// planInsertByKeys plans InsertByKeys. It falls back to InsertByRange if the new rows can be found only by their
+// generated key.
 func (p Plan) insertByKeys() (_ Plan, err error) {
 	t := p.Targets[0]
 	p.Strategy = InsertByKeys
@@ -249,6 +251,7 @@ func (p Plan) generates(c schema.Column, value any) bool {
 	return err == nil && image.Equal(typed, int64(0))
 }
 
+// keyUnknownError returns the refusal for an INSERT whose value in a primary key column cannot be determined.
 func keyUnknown(column, why string) error {
 	return sqlparse.Refuse(fmt.Sprintf("%v: column %s: %s", ErrKeyUnknown, column, why),
 		"give every row an explicit key, leave all of them to AUTO_INCREMENT, or add RETURNING "+column+", which MySQL alone does not know")

@@ -37,11 +37,14 @@ func (p Plan) RowsAsSpelled() image.Image {
 	return rows
 }
 
+// knownRows implements KnownRows, KnowsExactKeys and RowsAsSpelled.
 func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 	if len(p.Targets) == 0 || p.Strategy == WritableCTE || p.Statement.Joined != nil {
 		return image.Image{}, false
 	}
 	t := p.Targets[0]
+
+	// Collect the keys that WHERE gives, and the keys of the rows in VALUES.
 	var keys [][]sqlparse.Value
 	if t.View == nil { // A view's own WHERE may hide the row.
 		keys = combinations(t.Statement.Equalities, t.Table.PrimaryKey, maxKnownRows)
@@ -56,6 +59,8 @@ func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 	if len(keys) > maxKnownRows || t.keyless() {
 		return image.Image{}, false
 	}
+
+	// Convert the keys to the values that an image would contain.
 	exact = len(keys) > 0
 	known = image.Image{Table: t.Table.FullName(), Rows: make([]image.Row, len(keys))}
 	for i, key := range keys {

@@ -16,12 +16,15 @@ import (
 func (p Plan) TakesLiterals(text string) bool {
 	t := p.Targets[0]
 	st := p.Statement
+	// replaceable[i] is true once argument i is known to mean the same as a literal.
 	same := make([]bool, len(p.Args))
 	if comparesIntegers(t) {
 		for _, i := range st.Where.Params {
 			_, same[i] = p.Args[i].(int64)
 		}
 	}
+
+	// checkArgument checks a value that is assigned to, or compared with, a column.
 	meets := func(column string, v sqlparse.Value) {
 		if v.Kind != sqlparse.ValueParam {
 			return
@@ -75,6 +78,8 @@ var (
 	textTypes    = []string{"char", "varchar", "tinytext", "text", "mediumtext", "longtext"}
 )
 
+// hasType reports whether a column has one of the types. It ignores lengths and attributes, so "int(11) unsigned"
+// counts as "int".
 func (t Target) hasType(column string, types []string) bool {
 	c, _ := t.Table.Column(column)
 	return slices.Contains(types, c.DatabaseType[:strings.IndexAny(c.DatabaseType+" ", "( ")])

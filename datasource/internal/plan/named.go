@@ -55,6 +55,8 @@ func (p Plan) Names(t Target) (names []Conflict) {
 	return names
 }
 
+// namesInWhere returns the rows that WHERE names in the first index for which it names any. It tries the primary key
+// first.
 func (p Plan) namesInWhere(t Target) []Conflict {
 	primary := schema.UniqueKey{}
 	for _, name := range t.Table.PrimaryKey {

@@ -155,6 +155,7 @@ func (p Plan) keeps(st *sqlparse.Statement, column string) bool {
 	return true
 }
 
+// insertInOneTrip implements OneTrip for an INSERT.
 func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 	d := p.Dialect
 	n := len(p.Keys)
@@ -168,6 +169,7 @@ func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 	if trip.GeneratesID && slices.ContainsFunc(t.Table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen }) {
 		return trip, false // A hidden trigger might assign the value. LAST_INSERT_ID() would then be the key of another row.
 	}
+
 	// Use one SELECT per key. For a list of keys, the optimizer may scan the table and lock other rows.
 	parts := make([]string, n)
 	for i := range parts {

@@ -46,6 +46,7 @@ func (p Plan) Outline() (stages []string, steps []Step, err error) {
 	return nil, nil, err
 }
 
+// steps lists the statements that the plan's current strategy sends.
 func (p Plan) steps() (steps []Step) {
 	add := func(when bool, name string) {
 		if when {
@@ -53,6 +54,8 @@ func (p Plan) steps() (steps []Step) {
 		}
 	}
 	is := func(strategies ...Strategy) bool { return slices.Contains(strategies, p.Strategy) }
+
+	// A preliminary strategy only asks the database for information.
 	add(is(AskZero), "ask whether 0 is a key")
 	add(is(SelectRows, SelectValues), "select the new rows")
 	add(is(SelectValues), "check the session's settings")

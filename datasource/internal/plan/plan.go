@@ -139,6 +139,7 @@ func New(in Input) (p Plan, err error) {
 	if err != nil {
 		return p, err
 	}
+
 	// Rows without a primary key cannot have global locks, so there are no locks to wait for on such tables.
 	keyed := p.Targets
 	if slices.ContainsFunc(keyed, Target.keyless) {
@@ -147,7 +148,7 @@ func New(in Input) (p Plan, err error) {
 	if len(keyed) == 0 && (in.LocksOnly || !Writes(st)) {
 		return p, nil
 	}
-	if !Writes(st) {
+	if !Writes(st) { // The statement is a locking read.
 		p.Targets = keyed
 		p.Strategy = LockReturning
 		if st.Head == "" {
@@ -155,6 +156,7 @@ func New(in Input) (p Plan, err error) {
 		}
 		return p, nil
 	}
+
 	// If no table declares a primary key, a unique index serves as the key. LocksOnly work may then do anything,
 	// including assigning that key, because it is never undone.
 	if in.LocksOnly && !slices.ContainsFunc(keyed, func(t Target) bool { return t.Table.KeyIndex == "" }) {
@@ -164,6 +166,7 @@ func New(in Input) (p Plan, err error) {
 		}
 		return p, nil
 	}
+
 	for _, t := range p.Targets {
 		if err := in.check(t); err != nil {
 			return p, err

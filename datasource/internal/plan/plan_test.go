@@ -21,8 +21,9 @@ import (
 	_ "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"
 )
 
-// TestTranscripts plans the statements in testdata for each database; -rewrite updates the files. The command is
-// "plan [on=(DATABASE, …)] [args=(INTEGER, …)] [locks-only]", and the tables are those of relations.
+// TestTranscripts plans the statements in testdata for each database, and compares the plans with the expected output.
+// The flag -rewrite updates the files. Each case has the command "plan [on=(DATABASE, …)] [args=(INTEGER, …)]
+// [locks-only]". The tables are defined in relations.
 func TestTranscripts(t *testing.T) {
 	my, err := mysql.New(sqlparse.MySQL)
 	require.NoError(t, err)

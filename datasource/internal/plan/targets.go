@@ -121,6 +121,7 @@ func (in Input) temporary() (bool, error) {
 	return found > 0, nil
 }
 
+// targets returns a target for each table whose rows the statement changes or locks.
 func (in Input) targets() (targets []Target, err error) {
 	all := appendParts(make([]*sqlparse.Statement, 0, 1), in.Statement)
 	if isJoin(in.Statement) && in.Statement.Kind == sqlparse.Update {
@@ -165,6 +166,7 @@ func (in Input) assignedTables() ([]*sqlparse.Statement, error) {
 	return slices.DeleteFunc(tables, func(t *sqlparse.Statement) bool { return len(t.Set) == 0 }), nil
 }
 
+// target returns the target for st, which is the planned statement or one of its parts.
 func (in Input) target(st *sqlparse.Statement) (Target, error) {
 	if err := in.Dialect.CheckSchema(st.Schema, st.Table); err != nil {
 		return Target{}, err
@@ -214,6 +216,8 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 	if err != nil {
 		return t, fmt.Errorf("the view %s: %w", st.Table, err)
 	}
+
+	// Describe the table's primary key as the view exposes it.
 	t.View = &schema.Table{Schema: st.Schema, Name: st.Table, PrimaryKey: rename(t.Table.PrimaryKey, shown)}
 	for i, name := range t.Table.PrimaryKey {
 		c, _ := t.Table.Column(name)

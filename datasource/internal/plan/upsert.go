@@ -21,6 +21,7 @@ func (p Plan) upsert() (_ Plan, err error) {
 		}
 		return p, err
 	}
+
 	// Ask how the session treats 0 in an AUTO_INCREMENT column only if that changes the searches.
 	if caps.AutoIncrement && !p.zeroKnown {
 		stored := p

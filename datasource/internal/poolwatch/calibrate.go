@@ -21,7 +21,7 @@ var calibrate = sync.OnceFunc(func() {
 	}
 })
 
-// stub is a dummy connector and connection for calibrate. It has no database behind it.
+// stubConn is a dummy connector and connection for calibrate. It has no database behind it.
 type stub struct{ driver.Conn }
 
 func (s stub) Connect(context.Context) (driver.Conn, error) { return s, nil }

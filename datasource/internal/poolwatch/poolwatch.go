@@ -31,8 +31,8 @@ const (
 	// grace is how long a lock holder must have been queued before the first deadlock is declared. The delay is needed
 	// because the holder may be queued at a different pool.
 	grace = 200 * time.Millisecond
-	// memory is how long a deadlock is remembered. During that time, further deadlocks are declared without the grace
-	// period.
+	// deadlockMemory is how long a deadlock is remembered. During that time, further deadlocks are declared without the
+	// grace period.
 	memory = 5 * time.Second
 	// slowPoll is the usual interval between checks for a deadlock. fastPoll is the interval after a recent deadlock.
 	slowPoll, fastPoll = 25 * time.Millisecond, time.Millisecond
@@ -89,6 +89,7 @@ type Waiter struct {
 	// Fail makes the statement return err. It must not block, and is called at most once, before Leave returns.
 	Fail func(err error)
 
+	// since is when the wait began.
 	since time.Time
 }
 
@@ -179,6 +180,7 @@ func (w *Watch) Leave(waiter *Waiter, err error) {
 	}
 }
 
+// remove unregisters a waiter, and reports whether it was still registered. The caller must hold mu.
 func (w *Watch) remove(waiter *Waiter) bool {
 	i := slices.Index(w.waiters, waiter)
 	if i >= 0 {
@@ -269,6 +271,9 @@ func (w *Watch) deadlocked(waiters []*Waiter) bool {
 	if suspected {
 		return !slices.ContainsFunc(waiters, func(waiter *Waiter) bool { return !waiter.BlockedBy("") })
 	}
+
+	// Remove each waiter that a stuck holder blocks. If that waiter holds locks too, it is stuck as well, so stuck
+	// grows during the loop.
 	rest := slices.Clone(waiters)
 	for i := 0; i < len(stuck) && len(rest) > 0; i++ {
 		rest = slices.DeleteFunc(rest, func(waiter *Waiter) bool {

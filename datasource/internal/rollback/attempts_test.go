@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 )
 
-// A phase-two request ends before the rows are put back: the work goes on, and
-// the repeated request gets its result.
+// If a phase-two request ends before the rows are restored, the rollback must continue, and the retried request must
+// get its result.
 func TestARollbackOutlivesItsRequest(t *testing.T) {
 	a := newAttempts()
 	started := make(chan struct{})

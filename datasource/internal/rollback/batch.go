@@ -19,8 +19,9 @@ const maxSteps = 64
 // whose result has not been checked yet, so no write relies on an unchecked result.
 type batch struct {
 	conn *sidepool.Session
-	// steps are the queued statements, and verdicts are the callbacks that check their results.
-	steps    []pipeline.Step
+	// steps are the queued statements.
+	steps []pipeline.Step
+	// pendingChecks are the callbacks that check the results of the queued queries.
 	verdicts []verdict
 	// failure is the first error. It also invalidates queued statements whose calls have already returned success, so
 	// every later call fails too.
@@ -38,7 +39,7 @@ var _ dialect.WriteDeferrer = (*batch)(nil)
 // beginBatch returns a batch with BEGIN queued, or nil if the driver does not support pipelining.
 func beginBatch(conn *sidepool.Session, d dialect.Dialect) *batch {
 	var can bool
-	_ = conn.Raw(func(c any) error { // if the connection is gone, can stays false
+	_ = conn.Raw(func(c any) error { // if the connection is gone, canBatch stays false
 		_, can = pipeline.Of(c).(pipeline.Batcher)
 		return nil
 	})
@@ -48,7 +49,7 @@ func beginBatch(conn *sidepool.Session, d dialect.Dialect) *batch {
 	return &batch{conn: conn, steps: []pipeline.Step{{Statement: dialect.Statement{SQL: d.Begin()}}}}
 }
 
-// deferQueries queues queries. judge is called with the rows of each query when all of them have arrived. If it returns
+// deferQueries queues queries. check is called with the rows of each query when all of them have arrived. If it returns
 // an error, the batch fails.
 func (b *batch) deferQueries(queries []dialect.Statement, judge func(answers [][][]any) error) {
 	first := len(b.steps)
@@ -113,7 +114,7 @@ func (b *batch) settle(ctx context.Context) error {
 	return b.flush(ctx)
 }
 
-// flush sends all queued steps, and then calls the verdicts with their results. A verdict may send further queries.
+// flush sends all queued steps, and then calls the pending checks with their results. A check may send further queries.
 func (b *batch) flush(ctx context.Context) error {
 	steps := b.steps
 	verdicts := b.verdicts

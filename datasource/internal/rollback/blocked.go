@@ -69,6 +69,8 @@ func (tx *transaction) breakCycle(ctx context.Context) error {
 	if len(tx.blocked) > 0 {
 		return tx.blocked[0].violation
 	}
+
+	// Restore the references.
 	for _, b := range deleted {
 		update := *b.step
 		update.Kind = sqlparse.Update

@@ -30,6 +30,7 @@ func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.I
 			return cmp.Or(err, s.doubt, unaccounted(s, "has a counter with a new type and a new value", formerType))
 		}
 	}
+
 	restore := false
 	if len(timestamps) > 0 {
 		restore, err = tx.wroteEarlier(ctx, s)

@@ -35,9 +35,9 @@ type rowVersions struct {
 	before, after, found image.Row
 }
 
-// withDifferences attaches a report of the dirty rows to the error dirty, so that an operator can repair them. Rows are
-// dirty if another writer has changed them since phase one. steps are the steps that have not been undone yet, and the
-// last of them has caused the error.
+// withDifferences attaches a report of the dirty rows to dirtyErr, so that an operator can repair them. Rows are dirty
+// if another writer has changed them since phase one. steps are the steps that have not been undone yet, and the last
+// of them has caused the error.
 func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty error) error {
 	report := rowdiff.Differences{ID: rand.Text(), Dialect: tx.Dialect.ID().String(), Undone: errors.Is(dirty, errUndone)}
 	left := reportBudget

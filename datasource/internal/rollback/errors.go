@@ -35,6 +35,7 @@ func (e *DirtyError) Is(target error) bool { return target == ErrDirty }
 // because another service may be able to see the rows, or the permission may be restored.
 var ErrHidden = errors.New("row-level security hides rows from the rollback, or keeps it from changing them")
 
+// hiddenRowsError returns an ErrHidden that names the table.
 func hidden(table *schema.Table) error { return fmt.Errorf("table %s: %w", table.Name, ErrHidden) }
 
 // errUnaccounted means that the table's definition differs from the recorded one in a way that makes the undo unsafe,

@@ -22,11 +22,11 @@ const (
 	filterBytes = 512 << 10
 )
 
-// copies represents identical rows that a statement inserted into a table without a key. n is their number.
+// identicalRows represents identical rows that a statement inserted into a table without a key.
 type copies struct {
 	row image.Row
 	id  string // see exactID
-	n   int64
+	n   int64  // the number of these rows that remain to be deleted
 }
 
 // undoKeyless undoes an INSERT into a table without a primary key. For each inserted row, it deletes one row with
@@ -122,6 +122,8 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 	if len(batch) <= 2 {
 		return batch, nil
 	}
+
+	// Count the table's copies of each row in one scan.
 	name := table.Quoted(tx.Dialect.ID())
 	counts, args := tx.whereRows(table, batch, nil)
 	where, args := tx.whereAny(table, batch, args)
@@ -132,6 +134,7 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 	if err != nil {
 		return nil, err
 	}
+
 	var unshared []*copies
 	var expected int64
 	for i, c := range batch {
@@ -230,8 +233,8 @@ func (tx *transaction) whereRows(table *schema.Table, batch []*copies, args []an
 	return conditions, args
 }
 
-// deleteCopies deletes c.n rows with the values of c.row. It returns a DirtyError if the table has fewer, or if newer
-// columns make it unclear which rows to delete.
+// deleteCopies deletes c.count rows with the values of c.row. It returns a DirtyError if the table has fewer, or if
+// newer columns make it unclear which rows to delete.
 func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c *copies) error {
 	where, args := image.WhereRow(tx.Dialect.ID(), table, c.row, 1)
 	added := slices.DeleteFunc(image.Columns(table), func(column schema.Column) bool {
@@ -258,6 +261,7 @@ func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c 
 	return err
 }
 
+// dirtyError returns the DirtyError for these rows. found describes the matching rows that the table has instead.
 func (c *copies) dirty(table *schema.Table, found string) error {
 	values := make([]string, len(c.row))
 	for i, f := range c.row {

@@ -77,7 +77,7 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 // selected tags and the number of their rows, and subtracts these rows from the counts in batch.
 func takeTags(batch []*copies, found [][]any, rows image.Image) (tags []string, n int64) {
 	wanted := map[string]*copies{}
-	tagged := map[string][]*copies{}
+	tagged := map[string][]*copies{} // has one element for each row with the tag, which is nil if the row is not wanted
 	for _, c := range batch {
 		wanted[c.id] = c
 	}

@@ -100,6 +100,8 @@ func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table
 	} else if err != nil {
 		return nil, err
 	}
+
+	// Now that the table is known, check it again to the extent that the assigned columns require.
 	assigned := e.Assigned()
 	renamed := slices.ContainsFunc(assigned, func(c string) bool { return !hasColumn(t, c) })
 	return tx.table(ctx, schemaName, name, meta.NeedOf(t, renamed, assigned))
@@ -126,15 +128,17 @@ func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, e
 	for i, name := range s.Set {
 		s.Set[i] = cmp.Or(names[name], name)
 	}
+
 	// Find the rows by the recorded key, even if the table has a different key now. The global locks are on the
 	// recorded key, and it is the only key that every image contains.
 	key := keyOf(s.Entry)
 	isOther := func(column string) bool { return !table.IsKey(column) }
 	s.rekeyed = len(key) > 0 && (len(key) != len(table.PrimaryKey) || slices.ContainsFunc(key, isOther))
 	if s.rekeyed {
-		s.table = new(*table)
+		s.table = new(*table) // a copy, because the cached definition is shared
 		s.table.PrimaryKey = key
 	}
+
 	if err := tx.convert(ctx, s, names, utc); err != nil {
 		return nil, err
 	}

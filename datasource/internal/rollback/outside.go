@@ -23,9 +23,9 @@ type outsideWriters struct {
 	// dryRun makes a rollback that would succeed fail with errDryRun, so that it does not commit.
 	dryRun bool
 
-	// undone is the first row that an outside writer has set to the values of the before image.
+	// firstUndoneRow is the first row that an outside writer has set to the values of the before image.
 	undone *image.Difference
-	// otherColumns is set if the rollback stopped at dirty rows that changedOnly might have tolerated.
+	// changedOnlyMayHelp is set if the rollback stopped at dirty rows that changedOnly might have tolerated.
 	otherColumns bool
 }
 
@@ -42,7 +42,7 @@ const changedOnlyAdvice = "only columns that the statements left alone differ: w
 // outside writer's change. For example, the branch reduced the stock from 10 to 9, and then a job added 1. The correct
 // result is 11, so leaving the stock at 10 loses the job's change.
 //
-// checkUndone records such rows in tx.outside.undone. It returns an error for them only if stopIfUndone is set.
+// checkUndone records such rows in tx.outside.firstUndoneRow. It returns an error for them only if stopIfUndone is set.
 func (tx *transaction) checkUndone(s *step, current image.Image) error {
 	if s.initial == nil {
 		return nil
@@ -95,8 +95,9 @@ func (s *step) mayBeRevertedBy(later *step) bool {
 	return err == nil && len(shared.Rows) > 0 && (s.Kind != sqlparse.Update || slices.ContainsFunc(changed, later.changes))
 }
 
-// comparesInPart reports whether outsideWriters.changedOnly applies to the step. It does not apply after a migration
-// that has set s.doubt, because the whole row must then match to prove that the table and its columns are the same.
+// allowsChangedOnly reports whether outsideWriters.changedOnly applies to the step. It does not apply after a migration
+// that has set s.mismatchErr, because the whole row must then match to prove that the table and its columns are the
+// same.
 func (s *step) comparesInPart() bool {
 	return s.Kind == sqlparse.Update && s.Set != nil && s.Extension != undo.Debit && s.doubt == nil
 }

@@ -84,6 +84,8 @@ func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.I
 	if len(child.PrimaryKey) == 0 { // without a key, the child rows cannot be distinguished
 		return 1, nil
 	}
+
+	// The adopted rows refer both to a deleted parent row and to an updated parent row.
 	orphans, err := tx.Referring(ctx, s.table, deleted, key, child, rowread.KeyColumns(child))
 	if err != nil {
 		return 0, err
@@ -96,6 +98,8 @@ func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.I
 	if err != nil {
 		return 0, err
 	}
+
+	// Exclude the child rows whose references the branch itself has updated.
 	cascaded := rowsOfSteps(pending, child, func(earlier *step) bool {
 		return earlier.Kind == sqlparse.Update && !earlier.changedNothing() && slices.ContainsFunc(key.Columns, earlier.changes)
 	})
@@ -173,7 +177,7 @@ func (tx *transaction) guardHidden(ctx context.Context, s *step, n int, write fu
 			return err
 		}
 		if name := schema.FullName(key.Schema, key.Table); name == s.table.FullName() || name == s.table.Root {
-			expected[i] += int64(n)
+			expected[i] += int64(n) // The table references itself, so its statistics also count the n deleted rows.
 		}
 	}
 	if err := write(); err != nil {

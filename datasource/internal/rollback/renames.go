@@ -87,8 +87,8 @@ func (s *step) writes(column string) bool {
 // successor guesses the new name of a missing column. It returns the new column that has the same position and type, or
 // "" if there is none.
 //
-// The comparison with the after image must later confirm the guess. So successor also returns "" unless the after image
-// has a value that a newly added column would not have, unlike NULL, zero or the default.
+// The comparison with the after image must later confirm the guess. So the after image must have a value that a newly
+// added column would not have. If all its values are NULL, zero or the default, guessRenamedColumn returns "" too.
 func (s *step) successor(lost string) string {
 	position := func(name string) int {
 		return slices.IndexFunc(s.Shape.Columns, func(c [2]string) bool { return strings.EqualFold(c[0], name) })

@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
+// formerTypeRemedy is the advice in errors that a changed column type has caused.
 const formerType = "give the column its former type"
 
 // convert finds the columns of a step whose type has changed, records them in s.retyped, and converts the recorded

@@ -103,17 +103,25 @@ func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) erro
 
 // branch holds the facts about a branch that are known before its undo record is read.
 type branch struct {
-	key       undolog.Key
+	key undolog.Key
+	// hasOrigin is set if the branch carries an Origin. Branches from Java and from earlier releases do not.
 	hasOrigin bool
 	// wouldSeeRecord is set if a missing record proves that the branch has changed nothing. See Runner.wouldSeeRecord.
 	wouldSeeRecord bool
 }
 
+// newTransaction returns the state for a new attempt, and clears the row that an earlier attempt has found undone. The
+// caller must set the Session.
 func (r *Runner) newTransaction(b branch, w *outsideWriters) *transaction {
 	w.undone = nil
 	return &transaction{
-		Reader: rowread.Reader{Dialect: r.dialect}, how: r.dialect.Restoration(), cache: r.tables, log: r.log, xid: b.key.XID,
-		optimistic: r.dialect.Capabilities().ErrorAborts, outside: w,
+		Reader:     rowread.Reader{Dialect: r.dialect},
+		how:        r.dialect.Restoration(),
+		cache:      r.tables,
+		log:        r.log,
+		xid:        b.key.XID,
+		optimistic: r.dialect.Capabilities().ErrorAborts,
+		outside:    w,
 	}
 }
 

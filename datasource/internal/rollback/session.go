@@ -21,7 +21,7 @@ type session struct {
 	defaultsToUTF8 bool
 	// switched is set once the session has used a role or search path other than the data source's.
 	switched bool
-	// settings are the values that enter has last applied.
+	// settings are the values that applySession has last applied.
 	settings map[string]string
 	// path identifies the current role and search path for the table cache. It is "" while the session uses the data
 	// source's role and path.
@@ -58,7 +58,8 @@ func (tx *transaction) needsUnset() bool {
 	return slices.ContainsFunc(tx.steps, func(s *step) bool { return len(s.Settings) < len(s.table.Settings) })
 }
 
-// mayBeSession reports whether err may have been caused by the role, search path or settings that enter applied.
+// mayBeCausedBySession reports whether err may have been caused by the role, search path or settings that applySession
+// applied.
 func (tx *transaction) mayBeSession(err error, class dialect.Class) bool {
 	return tx.switched && (errors.Is(err, ErrHidden) || class.Is(dialect.Denied|dialect.StaleSchema)) ||
 		tx.needsUnset() && (errors.Is(err, ErrHidden) || class.Is(dialect.Recoverable))

@@ -23,7 +23,7 @@ import (
 // use it too, for parts of that work.
 type transaction struct {
 	rowread.Reader
-	// how holds the database-specific statements and functions for restoring rows.
+	// restoration holds the database-specific statements and functions for restoring rows.
 	how   dialect.Restoration
 	cache *meta.Cache
 	// batch is the same object as Session in a pipelined attempt, and nil otherwise.
@@ -41,7 +41,7 @@ type transaction struct {
 	inUTC bool
 	// trial is set if phase one is only testing whether the undo would work. See Try.
 	trial bool
-	// probed counts the extra row updates that triggerReplaces and compareRestored make.
+	// extraUpdates counts the extra row updates that triggerReplaces and compareRestored make.
 	probed  int
 	outside *outsideWriters
 
@@ -88,6 +88,7 @@ func (tx *transaction) undoBranch(ctx context.Context, b branch) error {
 	return tx.undoRecord(ctx, record)
 }
 
+// undoRecord prepares the session, locks the rows of all entries of a record, and then undoes the entries.
 func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (err error) {
 	tx.java, tx.inUTC = record.Java, record.InUTC()
 	if !tx.optimistic {
@@ -101,6 +102,7 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 		}
 		defer func() { err = wrap.Also(err, tx.exec(ctx, tx.how.LeaveUTC)) }()
 	}
+
 	// Lock tables and rows in the order of phase one, because competing writers use that order too. Locking a later
 	// table early would deadlock with a writer that is waiting behind a migration of that table.
 	for i, e := range record.Entries {
@@ -209,6 +211,8 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 	if err := tx.guardReferences(ctx, s, current); err != nil {
 		return err
 	}
+
+	// Restore the rows.
 	rows := s.Before.Rows
 	if s.Kind == sqlparse.Insert {
 		rows = s.After.Rows
@@ -270,6 +274,7 @@ func (tx *transaction) alreadyUndone(ctx context.Context, s *step, current image
 	return false, s.dirtyError(dirty, current)
 }
 
+// dirtyError returns the DirtyError for a step's current rows. first is the first difference that was found.
 func (s *step) dirtyError(first *image.Difference, current image.Image) error {
 	rows, err := image.Story(s.table, s.Before, image.Untimed(s.table, s.After), current)
 	if err != nil {

@@ -56,19 +56,21 @@ func (r Reader) Referenced(ctx context.Context, table *schema.Table, rows image.
 	if len(parts) > 0 {
 		queries = append(queries, dialect.Statement{SQL: d.AnyOf(parts), Args: args})
 	}
-	hit := map[string]bool{}
+
+	hit := map[string]bool{} // the indexes of the keys with child rows, as text
 	for _, q := range queries {
 		answer, err := r.Session.Query(ctx, q.SQL, q.Args...)
 		for _, row := range answer {
 			hit[dialect.Text(row[0])] = true
 		}
-		if hit["-1"] {
+		if hit["-1"] { // A query from AnyOf returns -1 if it has run on a replica.
 			err = errReplica
 		}
 		if err != nil {
 			return nil, fmt.Errorf("look for rows that refer to table %s: %w", table.Name, err)
 		}
 	}
+
 	var found []schema.Reference
 	for i, key := range keys {
 		if hit[strconv.Itoa(i)] {

@@ -37,9 +37,9 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	}
 	// On a timeout, the request is left running in the background instead of being cancelled, because some drivers
 	// block until the server responds to a cancellation.
-	ready := make(chan dialect.Session, 1)
-	outcome := make(chan error, 1)
-	ended := make(chan error, 1)
+	ready := make(chan dialect.Session, 1) // delivers the session once its transaction has begun
+	outcome := make(chan error, 1)         // delivers the result of work, and is closed when Try returns
+	ended := make(chan error, 1)           // delivers the result of InTransaction
 	defer close(outcome)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonedWait)
@@ -50,6 +50,7 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 			return <-outcome
 		})
 	}()
+
 	limit := connectWait
 	if deadline, ok := ctx.Deadline(); ok { // the caller needs time for its own work
 		limit = min(limit, max(time.Until(deadline)/2, sessionWait/10))

@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// slowServer takes its time to connect, and to answer each statement. It is its own connection.
+// slowServer is a fake database that delays each new connection and the reply to each statement. It serves as both the
+// connector and the connection.
 type slowServer struct {
 	driver.Conn
 	connect, answer time.Duration
@@ -38,7 +39,7 @@ func (slowServer) Close() error          { return nil }
 func onServer(t *testing.T, s slowServer, test func(t *testing.T, try func(time.Duration) error, p *Pool)) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(s, postgres.New(), Options{})
-		defer time.Sleep(time.Hour) // for the timers of database/sql
+		defer time.Sleep(time.Hour) // let the timers of database/sql expire
 		defer p.Close()
 		test(t, func(timeout time.Duration) error {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)

@@ -47,7 +47,7 @@ type Pool struct {
 	dialect dialect.Dialect
 	options Options
 	// afterClose arranges for a function to run when the pool is closed. It is context.AfterFunc on the context that
-	// close cancels.
+	// signalClose cancels.
 	afterClose func(func()) (stop func() bool)
 	close      context.CancelFunc
 

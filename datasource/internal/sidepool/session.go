@@ -15,7 +15,7 @@ const longStatement = 4096
 // Session is a connection of a Pool. It implements dialect.Session.
 type Session struct {
 	conn *sql.Conn
-	// stmt is the most recently prepared long statement, and text is its SQL.
+	// stmt is the most recently prepared long statement, and stmtSQL is its text.
 	stmt *sql.Stmt
 	text string
 	// committed is set once Commit has ended the transaction.

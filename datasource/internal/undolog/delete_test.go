@@ -31,7 +31,9 @@ func (s *explaining) Query(ctx context.Context, query string, args ...any) ([][]
 	return s.Session.Query(ctx, query, args...)
 }
 
-// A rollback locks its record first, and the entry in ix_log_created when it deletes that. The opposite order deadlocks.
+// A rollback first locks its record, and then locks the record's entry in the index ix_log_created when it deletes the
+// record. The query for a batch must not lock through that index, because the opposite order would deadlock with a
+// rollback.
 func TestABatchIsNotLockedThroughTheIndexOfTimes(t *testing.T) {
 	for _, server := range testenv.MySQLServers() {
 		t.Run(server.Name, func(t *testing.T) {

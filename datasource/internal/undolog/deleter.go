@@ -25,7 +25,7 @@ const (
 // deletion is a request to delete one undo record.
 type deletion struct {
 	key Key
-	// written is when this process committed the record, or zero if the record is not expected to exist. See
+	// writtenAt is when this process committed the record, or zero if the record is not expected to exist. See
 	// Log.Forget.
 	written time.Time
 	// absent is set if the record is known not to have existed. absent and err may be read only after done is closed.
@@ -51,7 +51,8 @@ type deleter struct {
 	cancel context.CancelFunc
 	once   sync.Once
 	done   sync.WaitGroup
-	// lingerFrom is the time from which gather may wait for further records again. Only the goroutine of run uses it.
+	// lingerAllowedAt is the time from which collectBatch may wait for further records again. Only the goroutine of run
+	// uses it.
 	lingerFrom time.Time
 }
 

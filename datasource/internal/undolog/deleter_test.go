@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// gate is a database whose statements take until they are let through.
+// blockingDatabase is a fake database whose statements block until the test sends their result.
 type gate struct {
 	let     chan error
 	batches []int
@@ -23,8 +23,8 @@ func (g *gate) delete(_ context.Context, keys []*deletion) error {
 	return <-g.let
 }
 
-// While one statement runs, records gather; the next takes them all, up to its
-// bound. Each caller hears of its own record's statement.
+// Records accumulate while one statement runs, and the next statement deletes up to maxBatch of them. Each caller gets
+// the result of the statement that covered its own record.
 func TestDeleterWorksInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gate{let: make(chan error)}
@@ -34,7 +34,7 @@ func TestDeleterWorksInBatches(t *testing.T) {
 		for i := range errs {
 			callers.Go(func() { errs[i] = d.remove(t.Context(), &deletion{key: Key{XID: "x", BranchID: int64(i)}}) })
 			if i == 0 {
-				synctest.Wait() // its statement runs
+				synctest.Wait() // wait until the first record's statement is running
 			}
 		}
 		synctest.Wait()
@@ -60,8 +60,8 @@ func TestDeleterWorksInBatches(t *testing.T) {
 	})
 }
 
-// A caller that gives up, or whose data source is closed, is not told that the
-// record is gone.
+// If a caller cancels its request, or the data source is closed, the caller must get an error. A success would wrongly
+// confirm that the record has been deleted.
 func TestDeleterNeverAnswersEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &gate{let: make(chan error)}
@@ -80,12 +80,13 @@ func TestDeleterNeverAnswersEarly(t *testing.T) {
 		callers.Go(d.close)
 		synctest.Wait()
 		require.ErrorIs(t, faithful, ErrClosed)
-		close(g.let) // ends the statement that ran
+		close(g.let) // end the running statement
 		callers.Wait()
 	})
 }
 
-// Records that overlap share statements. A coordinator that sends its requests one by one is hardly slowed down.
+// Concurrent requests share DELETE statements. If the coordinator sends its requests one at a time, lingering must
+// hardly slow it down.
 func TestDeleterLingersOnlyUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const records, latency = 600, 1500 * time.Microsecond

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxExpected is the maximum number of entries in one generation of expected. Entries have to age out, because they
-	// are never removed if another process handles phase two.
+	// maxExpected is the maximum number of entries in one generation of expectedRecords. Entries have to age out,
+	// because they are never removed if another process handles phase two.
 	maxExpected = 1 << 15
 	// minPurgeAge is the age from which a record may have been purged, so that it is no longer expected to exist.
 	minPurgeAge = 24 * time.Hour

@@ -47,6 +47,7 @@ func (l *Log) Purge(ctx context.Context, age time.Duration) error {
 	})
 }
 
+// deleteOlder deletes the rows that match an SQL condition and are older than age, maxBatch rows at a time.
 func (l *Log) deleteOlder(ctx context.Context, s dialect.Session, condition string, age time.Duration) error {
 	statement := l.table.Purge(condition+" AND "+l.table.OlderThan(), maxBatch)
 	for n := int64(maxBatch); n == maxBatch; {

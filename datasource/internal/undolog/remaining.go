@@ -26,6 +26,7 @@ func (l *Log) Others(ctx context.Context, s dialect.Session, xid string) (record
 	return l.readAll(ctx, s, "<>", xid, maxOthers)
 }
 
+// readAll implements Remaining and Others. comparison is the SQL operator with which the column xid is compared to xid.
 func (l *Log) readAll(ctx context.Context, s dialect.Session, comparison, xid string, limit int) (records []*Stored, complete bool, err error) {
 	rows, err := s.Query(ctx, fmt.Sprintf("SELECT context, rollback_info FROM %s WHERE xid %s %s AND log_status = %d LIMIT %d",
 		l.table.Name(), comparison, l.dialect.ID().Placeholder(1), statusNormal, limit+1), xid)

@@ -43,7 +43,7 @@ func (l *Log) Take(ctx context.Context, s dialect.Session, key Key) (*Stored, er
 		return nil, err
 	}
 	if stored == nil {
-		return nil, nil
+		return nil, nil // The row is a tombstone.
 	}
 	where, args := l.table.Where(keys)
 	remove := dialect.Statement{SQL: "DELETE FROM " + l.table.Name() + " WHERE " + where, Args: args}
@@ -81,6 +81,7 @@ func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []
 		}
 		content = append(content, dialect.Text(rows[0][0])...)
 	}
+
 	stored, err := l.decode(format, content)
 	if err != nil {
 		return nil, nil, err
@@ -91,6 +92,7 @@ func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []
 	return stored, append(parts, key), nil
 }
 
+// decode decompresses and decodes the content of a record.
 func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
 	if format.Compressor != "" {
 		id, err := compress.ByName(format.Compressor)

@@ -24,7 +24,7 @@ const (
 // repeatable reports whether a WHERE clause selects the same rows when it runs again. It refuses a clause that has side
 // effects, or that cannot be used in an image query.
 //
-// changes is true for an UPDATE or DELETE. Any function that might be a stored function then counts as not repeatable.
+// isWrite is true for an UPDATE or DELETE. Any function that might be a stored function then counts as not repeatable.
 // That caution does no harm: AT just runs the statement for the keys that the image query has found.
 func repeatable(where ast.ExprNode, changes bool) (bool, error) {
 	if where == nil {
@@ -86,6 +86,7 @@ func nestedLock(n *ast.SelectStmt) bool {
 	return v.found
 }
 
+// lockVisitor searches for a SELECT with FOR UPDATE, other than outer.
 type lockVisitor struct {
 	outer ast.Node
 	found bool

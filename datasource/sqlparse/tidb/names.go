@@ -27,6 +27,7 @@ func (Parser) Names(sql string, mode sqlparse.Mode) (tables, functions []string,
 	return v.tables, v.functions, nil
 }
 
+// nameVisitor collects the names of all tables and functions in a syntax tree.
 type names struct{ tables, functions []string }
 
 func (v *names) Enter(n ast.Node) (ast.Node, bool) {

@@ -36,7 +36,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// MySQL takes VALUE for a name, too, and MariaDB for a function.
+// VALUE is a keyword of INSERT. MySQL also accepts it as a name, and MariaDB as a function. All three uses must parse.
 func TestValueIsManyThings(t *testing.T) {
 	for sql, table := range map[string]string{
 		"INSERT INTO value (id) VALUE (1)":                                         "value",

@@ -237,7 +237,7 @@ func mysqlSet(src *sqlparse.Source, st *sqlparse.Statement, list []*ast.Assignme
 		if call, ok := expr.(*ast.FuncCallExpr); ok && call.FnName.L == "last_insert_id" && len(call.Args) == 1 {
 			expr = call.Args[0] // LAST_INSERT_ID(x) evaluates to x, and also reports x to the client.
 		}
-		if inserted, ok := expr.(*ast.ValuesExpr); ok && inserted.Column.Name.Name.L == assignment.Column.Name.L {
+		if inserted, ok := expr.(*ast.ValuesExpr); ok && inserted.Column.Name.Name.L == assignment.Column.Name.L { // n = VALUES(n)
 			value.Kind = sqlparse.ValueInserted
 		}
 		if column, ok := expr.(*ast.ColumnNameExpr); ok && column.Name.Name.L == assignment.Column.Name.L {

@@ -12,7 +12,7 @@ import (
 // Must is like Do, but fails the test if the command returns an error.
 //
 // On a busy machine, the Java client's first connection attempt may fail. The client then sends nothing until its
-// reconnect timer fires, so Must retries the commands in repeatable for as long as they fail for that reason.
+// reconnect timer fires, so Must retries the commands in repeatableOps for as long as they fail for that reason.
 func (p *Peer) Must(c Command) Answer {
 	p.t.Helper()
 	a := p.Do(c)

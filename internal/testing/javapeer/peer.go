@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Compile compiles Java code against the dependencies of the pom.xml in the directory where, which Maven downloads. The
-// source is a single file or a directory tree. The options are passed to Maven, for example "-Dseata.version=2.5.0".
+// Compile compiles Java code against the dependencies of the pom.xml in projectDir, which Maven downloads. The source
+// is a single file or a directory tree. The options are passed to Maven, for example "-Dseata.version=2.5.0".
 //
 // The returned class path consists of jars. The first jar contains the compiled classes and the directory's
 // src/main/resources, and the rest are the dependencies.

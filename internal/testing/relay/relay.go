@@ -94,7 +94,7 @@ func (r *Relay) Watch(see func(protocol.Message)) {
 func (r *Relay) Connections() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.open) / 2 // open holds two sockets for each client
+	return len(r.open) / 2 // there are two sockets for each client
 }
 
 // Set adds a trap. The trap is removed when it fires.
@@ -229,8 +229,8 @@ func (t *Trap) pass(whole []byte, to io.Writer) bool {
 	}
 }
 
-// spring decodes a frame, reports its message to the watcher, and records the XID of a new transaction. If the message
-// triggers a trap, spring removes that trap and returns it.
+// matchTrap decodes a frame, reports its message to the watcher, and records the XID of a new transaction. If the
+// message triggers a trap, matchTrap removes that trap and returns it.
 func (r *Relay) spring(whole []byte) *Trap {
 	f, err := frame.Decode(whole)
 	if err != nil || len(f.Body) == 0 {

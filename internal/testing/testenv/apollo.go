@@ -73,6 +73,7 @@ func Apollo(t testing.TB) *ApolloServer {
 // Addr returns the host:port of the server. It stays the same after Kill and Restart.
 func (s *ApolloServer) Addr() string { return s.address }
 
+// write executes an SQL statement on Apollo's database, and fails the test on an error.
 func (s *ApolloServer) write(statement string, values ...any) {
 	s.t.Helper()
 	if _, err := s.db.Exec(statement, values...); err != nil {

@@ -36,9 +36,11 @@ func Cached(name string, content []byte, fill func(dir string) error) (dir strin
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock %s: %w", lock.Name(), err)
 	}
+
 	if _, err := os.Stat(dir); err == nil {
 		return dir, nil
 	}
+
 	// Discard any partial result that a killed process has left behind.
 	half := dir + partial
 	if err := os.RemoveAll(half); err != nil {

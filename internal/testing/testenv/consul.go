@@ -89,8 +89,8 @@ func (s *ConsulServer) Do(t testing.TB, method, path, token, body string) string
 	return string(text)
 }
 
-// ready waits until the server has elected itself as the leader, because it rejects all requests until then. For a
-// server with TLS, ready can only check that it is listening.
+// awaitReady waits until the server has elected itself as the leader, because it rejects all requests until then. For a
+// server with TLS, awaitReady can only check that it is listening.
 func (s *ConsulServer) ready(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		response, err := http.Get("http://" + s.address + "/v1/status/leader")

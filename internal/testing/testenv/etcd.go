@@ -129,6 +129,7 @@ func (s *EtcdServer) Start() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	cmd := exec.Command(s.program, append([]string{
 		"--name=qiao", "--data-dir=" + filepath.Join(s.dir, "data"),
 		"--listen-client-urls=" + s.Endpoint(), "--advertise-client-urls=" + s.Endpoint(),
@@ -144,6 +145,7 @@ func (s *EtcdServer) Start() {
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
+
 	ended := make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // the log shows why it ended
@@ -157,8 +159,8 @@ func (s *EtcdServer) Start() {
 	}
 }
 
-// await waits until the server logs that it is ready to serve clients. It ignores the log up to the offset before,
-// which is from earlier runs. etcd logs that line only after it has bound the port and elected itself.
+// awaitReady waits until the server logs that it is ready to serve clients. It ignores the log up to logOffset, because
+// that part is from earlier runs. etcd logs that line only after it has bound the port and elected itself.
 func (s *EtcdServer) await(before int64) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), StartTimeout)
 	defer cancel()

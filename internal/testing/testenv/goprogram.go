@@ -58,6 +58,7 @@ func goCommand(t testing.TB, module, version, directory string) string {
 	return filepath.Join(dir, name)
 }
 
+// runGo runs the go command in dir, and returns its standard output without surrounding white space.
 func runGo(dir string, arguments ...string) (output string, err error) {
 	cmd := exec.Command("go", arguments...)
 	cmd.Dir = dir

@@ -95,6 +95,7 @@ func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (o
 			t.Logf("%s:\n%s", name, output())
 		}
 	})
+
 	for deadline := time.Now().Add(StartTimeout); !strings.Contains(output(), ready); {
 		select {
 		case <-ended:
@@ -224,6 +225,7 @@ func compile(release, libraries string, sources map[string][]byte, dir, classes 
 	return nil
 }
 
+// writeFile writes a file, and first creates its parent directories if necessary.
 func writeFile(name string, content []byte) error {
 	return errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, content, 0o600))
 }

@@ -183,6 +183,7 @@ func (c *JavaCoordinator) start() {
 // errStandsStill means that a starting JVM hangs: it is not ready, and has done no work for a minute.
 var errStandsStill = errors.New("it stands still; its threads are in the log")
 
+// launch makes one attempt to start the coordinator, and waits until it is ready.
 func (c *JavaCoordinator) launch() error {
 	args := []string{"-Xmx384m"}
 	if len(c.options.JVM) > 0 { // for a benchmark, favor throughput over a fast start
@@ -208,6 +209,7 @@ func (c *JavaCoordinator) launch() error {
 		main = "org.apache.seata.server.ServerApplication"
 	}
 	args = append(args, main, "-h", c.host())
+
 	log, err := os.Create(c.logName())
 	if err != nil {
 		return err
@@ -226,6 +228,7 @@ func (c *JavaCoordinator) launch() error {
 	}()
 	c.cmd = cmd
 	c.ended = ended
+
 	if err := c.await(); err != nil {
 		length := 4000
 		if errors.Is(err, errStandsStill) {
@@ -255,6 +258,7 @@ func (c *JavaCoordinator) await() error {
 		} else if time.Since(since) > time.Minute {
 			return errStandsStill
 		}
+
 		log, err := os.ReadFile(c.logName())
 		if err != nil {
 			return err
@@ -288,6 +292,7 @@ func wantedTime(pid int) (all time.Duration) {
 
 func (c *JavaCoordinator) logName() string { return filepath.Join(c.dir, "log") }
 
+// copyJavaTCConfig copies the coordinator's embedded configuration files into dir.
 func copyFiles(dir string) error {
 	for _, name := range []string{"application.yml", "registry.conf", "file.conf"} {
 		content, err := javaTCFiles.ReadFile("javatc/" + name)

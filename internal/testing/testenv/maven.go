@@ -51,6 +51,8 @@ func MavenClasspath(pom []byte, options ...string) (classpath string, err error)
 	}
 	for _, library := range filepath.SplitList(string(text)) {
 		if _, err := os.Stat(library); err != nil {
+			// The library has disappeared from the local repository. Run Maven in a scratch directory to download it
+			// again.
 			again, err := os.MkdirTemp("", "qiao-maven-")
 			if err != nil {
 				return "", err

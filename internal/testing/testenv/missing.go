@@ -34,6 +34,7 @@ func LeftTo(t testing.TB, command string) {
 // file for each skipped test, and "make integration" prints the lines in its final summary.
 const ReportVariable = "QIAO_SKIP_REPORT"
 
+// reportSkip appends a line to the file that ReportVariable names, if that variable is set.
 func report(line string) error {
 	path := os.Getenv(ReportVariable)
 	if path == "" {

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// recorder is a test that notes how it was ended.
+// recorder is a fake testing.TB that records whether the test was failed or skipped.
 type recorder struct {
 	testing.TB
 	failed, skipped string
@@ -41,8 +41,8 @@ func missing(t *testing.T) *recorder {
 	return r
 }
 
-// No suite is left out unseen: where everything is required it fails, elsewhere
-// the closing summary of make integration names it.
+// No suite may be left out unnoticed. If the run requires every suite, a missing program fails the test. Otherwise the
+// test is skipped, and the final summary of "make integration" names it.
 func TestWhatIsMissingFailsOrIsReported(t *testing.T) {
 	report := filepath.Join(t.TempDir(), "report")
 	t.Setenv("QIAO_SKIP_REPORT", report)

@@ -54,6 +54,7 @@ func OldestMySQL(t testing.TB) (dsn string) {
 	return oldestMySQL.database(t)
 }
 
+// prepareMySQL creates a data directory under dir, and returns the command line that starts a server on it.
 func prepareMySQL(version, dir string) (command []string, err error) {
 	home, err := installedMySQL(version)
 	if err != nil {
@@ -62,6 +63,7 @@ func prepareMySQL(version, dir string) (command []string, err error) {
 	return mysqld(version, home, dir), copyData(dir, home)
 }
 
+// installedMySQL installs a version of MySQL into the user's cache if necessary, and returns its directory.
 func installedMySQL(version string) (home string, err error) {
 	return Cached("mysql", []byte(version), func(home string) error { return fillMySQL(version, home) })
 }

@@ -174,7 +174,7 @@ func (s *NacosServer) ready(p *process) error {
 			code, _, err = s.request(s.t, http.MethodGet, "v3/admin/core/state/readiness", nil)
 		}
 		if code == http.StatusOK || code == http.StatusForbidden {
-			// with authentication, rnacos rejects this anonymous request
+			// With authentication, rnacos rejects this anonymous request, which also shows that it is ready.
 			return true, nil
 		}
 		return false, errors.Join(fmt.Errorf("HTTP status %d", code), err)

@@ -59,6 +59,7 @@ func RunInNamespace(t *testing.T, environment ...string) {
 		// Let the child time out first, so that its stack dump shows where it was stuck.
 		args = append(args, fmt.Sprint("-test.timeout=", time.Until(deadline)-5*time.Second))
 	}
+
 	races := filepath.Join(t.TempDir(), "races-of-others")
 	if err := os.WriteFile(races, []byte(RacesOfOthers), 0o600); err != nil {
 		t.Fatal(err)
@@ -74,6 +75,7 @@ func RunInNamespace(t *testing.T, environment ...string) {
 	var output bytes.Buffer
 	cmd.Stdout = io.MultiWriter(&output, t.Output()) // with -v, a long test shows its progress
 	cmd.Stderr = cmd.Stdout
+
 	err = cmd.Run()
 	out := output.Bytes()
 	var ended *exec.ExitError

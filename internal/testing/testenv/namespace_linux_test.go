@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// What a test does in a namespace, nobody else sees: both runs listen on one port.
+// A network namespace is isolated from the machine's network, so the runs inside and outside it can listen on the same
+// port.
 func TestANamespaceIsCutOff(t *testing.T) {
 	const handedOver = "QIAO_TEST_HANDED_OVER"
 	if !testenv.InNamespace() {

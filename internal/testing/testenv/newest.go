@@ -99,6 +99,7 @@ func redisServer() (program string, err error) {
 	return filepath.Join(home, "bin", "redis-server"), err
 }
 
+// valkeyServerProgram installs Valkey if necessary, and returns the path of the valkey-server executable.
 func valkeyServer() (program string, err error) {
 	home, err := condaPackage("valkey-server", valkeyVersion)
 	return filepath.Join(home, "bin", "valkey-server"), err

@@ -158,6 +158,8 @@ func (s *Server) Restart() {
 // write to the data directory and prevent a new server from starting. On an idle machine this takes only a moment.
 const remains = time.Minute
 
+// start starts the server's process and waits until it is ready. If that fails, it tries again until childExitTimeout
+// has passed.
 func (s *Server) start() {
 	s.t.Helper()
 	log, err := os.OpenFile(filepath.Join(s.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -187,8 +189,8 @@ func (s *Server) start() {
 	}
 }
 
-// awaitReady polls a starting server with ask until it is ready, the process ends, or StartTimeout has passed. To
-// report an error that waiting cannot fix, ask returns it together with ready = true.
+// awaitReady polls a starting server with check until it is ready, the process ends, or StartTimeout has passed. To
+// report an error that waiting cannot fix, check returns it together with ready = true.
 func (p *process) awaitReady(ask func() (ready bool, err error)) error {
 	for patience := time.Now().Add(StartTimeout); ; {
 		ready, err := ask()

@@ -53,6 +53,7 @@ func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	if len(command) > 0 { // changing the user clears the parent-death signal of SysProcAttr
 		command = slices.Insert(command, 1, "--pdeathsig=KILL")
 	}
+
 	through := *server
 	through.Host = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 	s := own(t, "PgBouncer", dir)

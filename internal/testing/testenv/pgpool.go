@@ -66,6 +66,7 @@ backend_weight1 = 1
 	if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	command, err := unprivileged(dir)
 	if err != nil {
 		t.Fatal(err)

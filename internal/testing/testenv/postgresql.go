@@ -49,6 +49,8 @@ func PostgreSQL(t testing.TB) (dsn string) {
 	return postgreSQLDatabase(t, postgreSQL, "apt-get install postgresql-15")
 }
 
+// postgreSQLDatabase creates an empty database on the server that start returns, and drops it when the test ends.
+// remedy is the command that installs the server if it is missing.
 func postgreSQLDatabase(t testing.TB, start func() (*url.URL, error), remedy string) (dsn string) {
 	t.Helper()
 	Integration(t)
@@ -72,6 +74,7 @@ func postgreSQLDatabase(t testing.TB, start func() (*url.URL, error), remedy str
 	return server.JoinPath(name).String()
 }
 
+// startOrUsePostgreSQL returns the URL of the running server that dsn names, or starts a server if dsn is empty.
 func startOrUsePostgreSQL(dsn string, newest bool) (*url.URL, error) {
 	if dsn == "" {
 		return startPostgreSQL(newest)
@@ -210,6 +213,7 @@ func unprivileged(dir string) ([]string, error) {
 	return []string{setpriv, "--reuid=" + u.Uid, "--regid=" + u.Gid, "--clear-groups"}, err
 }
 
+// launchPostgreSQL makes one attempt to start a shared server on a free port, and returns its URL when it is ready.
 func launchPostgreSQL(command []string, dir string) (server *url.URL, err error) {
 	err = briefly(func(port int) error {
 		p, err := spawn(slices.Concat(command, []string{"-p", fmt.Sprint(port)}), dir)

@@ -60,6 +60,8 @@ func DemoProgram(t testing.TB) string {
 	return programAt(t, DemoVariable)
 }
 
+// programFromEnvOrBuild returns the executable that the environment variable names. If the variable is not set, it
+// builds qiao in a temporary directory.
 func programAt(t testing.TB, variable string) string {
 	t.Helper()
 	if program := os.Getenv(variable); program != "" {
@@ -143,6 +145,7 @@ func (c *Coordinator) Restart() {
 		c.t.Fatal(err)
 	}
 	defer log.Close()
+
 	c.cmd = exec.Command(c.program, append([]string{"server", "--listen", c.address,
 		"--data", filepath.Join(c.dir, "data"), "--port-file", portFile}, c.arguments...)...)
 	// Remove the QIAO_ variables, so that only the arguments configure the coordinator.
@@ -153,6 +156,8 @@ func (c *Coordinator) Restart() {
 		c.cmd = nil
 		c.t.Fatalf("start the coordinator: %v", err)
 	}
+
+	// The server writes the port file when it is ready.
 	for deadline := time.Now().Add(StartTimeout); ; {
 		text, err := os.ReadFile(portFile)
 		if err == nil {

@@ -15,14 +15,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// See Unwatched. The one exception is of os.File, whose directories nobody reads together.
+// The libraries in Unwatched must not instantiate generic functions that synchronize; see Unwatched for the reason. The
+// only exception is the instantiation for os.File, which is harmless because no directory is read concurrently.
 func TestUnwatchedLibrariesDoNotSynchronizeForOthers(t *testing.T) {
 	Integration(t)
 	libraries, err := os.ReadFile("../../../go.sum")
 	require.NoError(t, err)
 	test, err := os.ReadFile("race_test.go")
 	require.NoError(t, err)
-	// What is found follows from these alone, and takes many seconds.
+	// The check takes many seconds, and its result depends only on these inputs, so it is cached.
 	_, err = Cached("unwatched", fmt.Appendf(libraries, "%s %q %s", runtime.Version(), Unwatched, test), func(string) error {
 		lookForSynchronizing(t)
 		return nil
@@ -53,7 +54,7 @@ func lookForSynchronizing(t *testing.T) {
 	require.Greater(t, found, len(Unwatched))
 }
 
-// covers tells whether a flag is for a package.
+// covers reports whether a -gcflags flag applies to the package with the given import path.
 func covers(flag, path string) bool {
 	pattern := strings.Split(flag, "=")[1]
 	library, below := strings.CutSuffix(pattern, "/...")

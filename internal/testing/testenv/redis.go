@@ -124,7 +124,7 @@ func ClusterOf(t testing.TB, start func(t testing.TB, options ...string) *RedisS
 	return servers
 }
 
-// startRedis starts the executable that find returns, with the given command-line options. The lines go into a
+// startRedis starts the executable that locate returns, with the given command-line options. configLines go into a
 // configuration file, because a sentinel requires a file.
 func startRedis(t testing.TB, find func() (string, error), lines, options []string) *RedisServer {
 	t.Helper()

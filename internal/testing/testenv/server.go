@@ -71,6 +71,7 @@ type sharedServer struct {
 	config func() (*mysql.Config, error)
 }
 
+// newSharedServer returns a sharedServer of the given kind, without starting it.
 func share(p product) sharedServer {
 	return sharedServer{p, sync.OnceValues(p.startOrUse)}
 }
@@ -240,6 +241,8 @@ func (p *process) failed(err error) error {
 	return fmt.Errorf("%w\n%s", err, tail(log, 2000))
 }
 
+// launchMySQL makes one attempt to start a shared MySQL or MariaDB server on a free port, and returns its configuration
+// when it is ready.
 func launch(command []string, dir string) (cfg *mysql.Config, err error) {
 	err = briefly(func(port int) error {
 		p, err := spawn(slices.Concat(command, runOptions(dir, port)), dir)
@@ -303,6 +306,7 @@ func checkOwn(ctx context.Context, cfg *mysql.Config, dir string) error {
 	return nil
 }
 
+// execute runs statements on a MySQL or MariaDB server.
 func execute(ctx context.Context, dsn string, statements ...string) error {
 	return executeOn(ctx, "mysql", dsn, statements...)
 }
@@ -321,6 +325,7 @@ func executeOn(ctx context.Context, driver, dsn string, statements ...string) er
 	return nil
 }
 
+// tail returns the last n bytes of log, or the whole log if it is shorter.
 func tail(log []byte, n int) []byte {
 	return log[max(0, len(log)-n):]
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The server outlives every test of the process, so it must not cost the
-// packages that look for leaked goroutines one.
+// A shared server outlives every test of the process. It must not leave a goroutine running, because that would fail
+// the packages that check for leaked goroutines.
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 func TestEachTestGetsAnEmptyDatabaseOnTheSharedServer(t *testing.T) {
@@ -51,14 +51,15 @@ func testEmptyDatabases(t *testing.T, server testenv.MySQLServer) {
 	}
 }
 
-// TestServersDieWithTheirTestProcess runs this test binary as a child, kills it without a chance to clean up, and looks
-// for what is left. MySQL runs as MariaDB does; PostgreSQL may run as another user than the tests.
+// TestServersDieWithTheirTestProcess runs this test binary as a child, kills it without a chance to clean up, and
+// checks that its servers end. MySQL is left out, because it is started in the same way as MariaDB. PostgreSQL is
+// included, because it may run as a different user than the tests.
 func TestServersDieWithTheirTestProcess(t *testing.T) {
 	testenv.Integration(t)
 	if report := os.Getenv("QIAO_TESTENV_REPORT"); report != "" {
 		reportServersAndHang(t, report)
 	}
-	testenv.MariaDB(t) // settles whether there are servers here at all
+	testenv.MariaDB(t) // ends the test here if the servers are not installed
 	testenv.PostgreSQL(t)
 	report := t.TempDir() + "/pids"
 	child := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$")
@@ -84,7 +85,7 @@ func TestServersDieWithTheirTestProcess(t *testing.T) {
 	}
 }
 
-// reportServersAndHang writes the process ids of servers of its own.
+// reportServersAndHang starts database servers, writes their process IDs to the file report, and waits to be killed.
 func reportServersAndHang(t *testing.T, report string) {
 	var pids strings.Builder
 	for _, server := range []struct{ driver, dsn, query string }{

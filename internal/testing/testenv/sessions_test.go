@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// Who looks often sees the present state all the same, and only that of its own database.
+// The session counts show the current state even if they are polled frequently, and they include only the caller's
+// database.
 func TestSessionsAreSeenAtOnce(t *testing.T) {
 	parts := map[string]func(*testing.T){"PostgreSQL": func(t *testing.T) {
 		sessionsAreSeen(t, "pgx", testenv.PostgreSQL(t), testenv.PostgreSQL(t))

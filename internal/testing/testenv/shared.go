@@ -75,6 +75,7 @@ func WithoutServers(environment []string) []string {
 	})
 }
 
+// formatDSN converts the results of sharedServer.config to a DSN and an error.
 func formatted(cfg *mysql.Config, err error) (dsn string, _ error) {
 	if err != nil {
 		return "", err

@@ -25,6 +25,7 @@ func Integration(t testing.TB) {
 // are disabled.
 func Integrating() bool { return isSet(IntegrationVariable) }
 
+// isSet reports whether an environment variable is switched on: its value is not empty, "0" or "false".
 func isSet(variable string) bool {
 	v := os.Getenv(variable)
 	return v != "" && v != "0" && v != "false"

@@ -25,6 +25,8 @@ func VitessProgram(t testing.TB) string {
 func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 	t.Helper()
 	var backend *mysql.Config
+	// shard creates a MySQL database for one shard, and returns the shard's part of the topology. All of these
+	// databases are on the same server, so the last value of backend has the address and credentials for all of them.
 	shard := func(name string) string {
 		var err error
 		backend, err = mysql.ParseDSN(MySQL(t))
@@ -51,6 +53,7 @@ func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 			t.Fatal(err)
 		}
 	}
+
 	host, backendPort, _ := net.SplitHostPort(backend.Addr)
 	port := freePort(t)
 	s.command = append(withoutRoot(t, program, dir),

@@ -50,6 +50,7 @@ func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	}
 	s.command = Java(classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", config).Args
 	s.await = s.ready
+	// If the JVM is to write a class archive, let it exit normally instead of killing it (see KeepsClasses).
 	t.Cleanup(func() {
 		if s.cmd != nil && KeepsClasses(s.cmd) {
 			_ = s.cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has already ended

@@ -9,14 +9,14 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// method is the path of the only gRPC method that is served.
+// servedMethod is the path of the only gRPC method that is served.
 const method = "/org.apache.seata.protocol.protobuf.SeataService/sendRequest"
 
 // contentType is the prefix of all gRPC content types.
 const contentType = "application/grpc"
 
-// call handles a HEADERS frame. The frame either opens a new stream, or ends the client's side of an open stream. The
-// caller must hold c.mu.
+// handleHeaders handles a HEADERS frame. The frame either opens a new stream, or ends the client's side of an open
+// stream. The caller must hold c.mu.
 func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 	if s := c.streams[f.StreamID]; s != nil {
 		if !f.StreamEnded() {
@@ -25,7 +25,7 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 		s.endOfStream()
 		return c.err
 	}
-	if f.StreamID%2 == 0 {
+	if f.StreamID%2 == 0 { // in HTTP/2, the streams that a client opens have odd ids
 		return http2.ConnectionError(http2.ErrCodeProtocol)
 	}
 	if f.StreamID <= c.lastID {
@@ -49,8 +49,8 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 }
 
 // validateCall checks the headers of a new stream. If the call must be refused, it returns an HTTP status, a gRPC
-// status and an explanation. Otherwise status is "". A request with the header :status comes from Java's client, which
-// names no method.
+// status and an explanation. Otherwise httpStatus is "". A request with the header :status comes from Java's client,
+// which names no method.
 func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text string) {
 	path := f.PseudoValue("path")
 	java := f.PseudoValue("status") != ""
@@ -111,8 +111,8 @@ func (c *Carrier) refuse(f *http2.MetaHeadersFrame, status string, why code, tex
 	}
 }
 
-// writeHeaders queues a HEADERS frame. fields holds alternating names and values. If last is set, the frame ends the
-// stream. The caller must hold c.mu.
+// writeHeaders queues a HEADERS frame. fields holds alternating names and values. If endStream is set, the frame ends
+// the stream. The caller must hold c.mu.
 func (c *Carrier) writeHeaders(id uint32, last bool, fields ...string) error {
 	c.block.Reset()
 	for i := 0; i < len(fields); i += 2 {

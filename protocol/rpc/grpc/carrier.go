@@ -53,7 +53,7 @@ type Options struct {
 type Carrier struct {
 	nc      net.Conn
 	o       Options
-	serving sync.WaitGroup // counts the calls of Accept, and the writer
+	serving sync.WaitGroup // counts the goroutines that run Accept, and the writer
 
 	framer *http2.Framer // only Serve's goroutine reads frames; writing frames requires mu
 
@@ -74,7 +74,7 @@ type Carrier struct {
 	window        int64        // the connection's send window
 	initialWindow int64        // the send window of a new stream
 	owed          uint32       // bytes received since the last WINDOW_UPDATE
-	frameMax      int
+	frameMax      int          // the size limit of an outgoing DATA frame
 }
 
 // NewCarrier returns a Carrier for nc, whose next bytes must be the HTTP/2 client preface. Call Serve to run it.
@@ -89,7 +89,7 @@ func NewCarrier(nc net.Conn, o Options) *Carrier {
 	c.changed.L = &c.mu
 	c.headers = hpack.NewEncoder(&c.block)
 	c.framer = http2.NewFramer(&c.out, bufio.NewReader(nc))
-	c.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
+	c.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil) // HTTP/2's initial size of the header table
 	c.framer.MaxHeaderListSize = maxHeaders
 	c.framer.SetMaxReadFrameSize(defaultFrame)
 	return c
@@ -124,6 +124,7 @@ func (c *Carrier) Serve() error {
 	}
 	c.changed.Broadcast()
 	c.mu.Unlock()
+
 	// Unblock the writer if the client is not reading.
 	_ = c.nc.SetDeadline(time.Now().Add(lingering))
 	c.serving.Wait()
@@ -154,8 +155,8 @@ func (c *Carrier) goAway(why http2.ErrCode, text string) {
 	_ = c.nc.SetReadDeadline(time.Now().Add(lingering))
 }
 
-// put calls frames to append HTTP/2 frames to the output buffer, and wakes the writer. Writing to the buffer can fail
-// only for an invalid frame, which this package does not create. The caller must hold c.mu.
+// queueFrames calls writeFrames to append HTTP/2 frames to the output buffer, and wakes the writer. Writing to the
+// buffer can fail only for an invalid frame, which this package does not create. The caller must hold c.mu.
 func (c *Carrier) put(frames func() error) {
 	before := c.out.Len()
 	if err := frames(); err != nil && c.err == nil {
@@ -165,7 +166,8 @@ func (c *Carrier) put(frames func() error) {
 	c.changed.Broadcast()
 }
 
-// putControl is like put, for frames that respond to a frame from the client. It counts their size towards maxControl.
+// queueControlFrames is like queueFrames, for frames that respond to a frame from the client. It counts their size
+// towards maxControl.
 func (c *Carrier) putControl(frames func() error) {
 	before := c.queued
 	c.put(frames)
@@ -349,7 +351,7 @@ const maxWindow = 1<<31 - 1
 
 // updateWindow enlarges a flow-control window.
 func (c *Carrier) updateWindow(f *http2.WindowUpdateFrame) error {
-	if f.StreamID == 0 {
+	if f.StreamID == 0 { // the id 0 means the whole connection
 		c.window += int64(f.Increment)
 		if c.window > maxWindow {
 			return http2.ConnectionError(http2.ErrCodeFlowControl)
@@ -411,7 +413,7 @@ func (c *Carrier) watchIdle() {
 	if c.served == 0 {
 		until = time.Now().Add(c.o.Idle)
 	}
-	// It fails only on a closed connection.
+	// Setting a deadline fails only on a closed connection. The zero time cancels the deadline.
 	_ = c.nc.SetReadDeadline(until)
 }
 

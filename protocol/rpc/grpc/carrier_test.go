@@ -26,9 +26,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// A client of the gRPC library asks, answers an order of the coordinator, sends
-// a heartbeat, and ends its half: everything that was asked is answered, and the
-// call has succeeded.
+// A client that uses the gRPC library sends a heartbeat, responds to a phase-two request, sends requests, and closes
+// its side of the stream. Every request must get its response, and the gRPC call must succeed.
 func TestAChannel(t *testing.T) {
 	asked := make(chan rpc.Request, 10)
 	w := newWorld(t, Options{}, rpc.Options{Handler: func(c *rpc.Conn, r rpc.Request) { asked <- r }})
@@ -53,7 +52,7 @@ func TestAChannel(t *testing.T) {
 	}
 	require.NoError(t, c.CloseSend())
 	for i := range requests {
-		time.Sleep(10 * time.Millisecond) // the end of the half is there, and ends nothing
+		time.Sleep(10 * time.Millisecond) // let the client's half-close arrive; it must not end the stream
 		beginner(conn, <-asked)
 		f, m := c.receive()
 		assert.EqualValues(t, i, f.ID)
@@ -65,8 +64,8 @@ func TestAChannel(t *testing.T) {
 	require.ErrorIs(t, conn.Err(), io.EOF)
 }
 
-// What Java's client sends is no call of gRPC; and it reads a message only if
-// that is whole in one DATA frame.
+// Java's client does not send a valid gRPC call, and it can read a message only if the whole message is in one DATA
+// frame.
 func TestJavasClient(t *testing.T) {
 	w := newWorld(t, Options{}, rpc.Options{})
 	b := w.bare()
@@ -126,8 +125,8 @@ func TestCallsThatAreNotServed(t *testing.T) {
 	require.Empty(t, w.channels)
 }
 
-// Each way to break a channel ends it with a status that says what was wrong,
-// and no other channel of the connection.
+// Each kind of invalid input must end the channel with a status that explains the problem. Other channels of the
+// connection must stay open.
 func TestBrokenChannels(t *testing.T) {
 	w := newWorld(t, Options{}, rpc.Options{})
 	conn := w.dial()
@@ -146,7 +145,7 @@ func TestBrokenChannels(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := w.call(conn, method)
-			// It may be refused while it is being sent.
+			// The server may refuse the message while the client is still sending it.
 			if err := c.SendMsg(&test.message); err != nil {
 				require.Equal(t, io.EOF, err)
 			}
@@ -168,13 +167,14 @@ func TestBrokenChannels(t *testing.T) {
 	require.Contains(t, fmt.Sprint(end.Fields), "the call ends within it")
 }
 
-// returnsKeys sends back the lock key of a registration, which may be long.
+// echoLockKey is a handler that sends a registration's lock key, which may be long, back to the client in a
+// BranchCommit.
 func returnsKeys(c *rpc.Conn, r rpc.Request) {
 	m := r.Message.(*protocol.BranchRegister)
 	c.Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{ApplicationData: m.LockKey}}, patience, func(protocol.Message, error) {})
 }
 
-// Messages longer than any window arrive, in both directions.
+// Messages that are larger than the flow-control windows must arrive in both directions.
 func TestLargeMessages(t *testing.T) {
 	w := newWorld(t, Options{}, rpc.Options{Handler: returnsKeys})
 	c := w.call(w.dial(), method)
@@ -186,8 +186,7 @@ func TestLargeMessages(t *testing.T) {
 	}
 }
 
-// A client that allows little gets everything, in pieces that it allows, and
-// nothing that it does not.
+// A client with a small stream window must receive the whole message, in pieces that never exceed that window.
 func TestSmallWindows(t *testing.T) {
 	const window = 100
 	w := newWorld(t, Options{}, rpc.Options{})
@@ -203,7 +202,7 @@ func TestSmallWindows(t *testing.T) {
 		got = append(got, data.Data()...)
 		unread += len(data.Data())
 		require.LessOrEqual(t, unread, window)
-		if unread >= window/2 { // as late as a client may
+		if unread >= window/2 { // send the update as late as a client is allowed to
 			require.NoError(t, b.WriteWindowUpdate(1, uint32(unread)))
 			unread = 0
 		}
@@ -212,7 +211,8 @@ func TestSmallWindows(t *testing.T) {
 	require.Equal(t, name, m.(*protocol.GlobalBeginResult).XID)
 }
 
-// A client that allows much on a stream and little on the connection, whose window no setting widens, gets everything, too.
+// A client with a large stream window and a small connection window must also receive the whole message. No HTTP/2
+// setting enlarges the connection window.
 func TestSmallWindowOfTheConnection(t *testing.T) {
 	w := newWorld(t, Options{}, rpc.Options{Handler: returnsKeys})
 	b := w.bare(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}, http2.Setting{ID: http2.SettingMaxFrameSize, Val: 1 << 20})
@@ -227,7 +227,7 @@ func TestSmallWindowOfTheConnection(t *testing.T) {
 		data := len(b.next().(*http2.DataFrame).Data())
 		got += data
 		unread += data
-		if unread > defaultWindow/2 { // as late as a client may
+		if unread > defaultWindow/2 { // send the update as late as a client is allowed to
 			require.NoError(t, b.WriteWindowUpdate(0, uint32(unread)))
 			unread = 0
 		}
@@ -251,7 +251,7 @@ func TestTooManyStreams(t *testing.T) {
 	require.IsType(t, &http2.MetaHeadersFrame{}, b.next())
 }
 
-// Many channels of one connection work side by side.
+// Many channels can be used concurrently on one connection.
 func TestManyChannels(t *testing.T) {
 	w := newWorld(t, Options{}, rpc.Options{})
 	conn := w.dial()
@@ -272,8 +272,8 @@ func TestManyChannels(t *testing.T) {
 	running.Wait()
 }
 
-// onAPipe connects to a carrier without the network, so that a fake clock works, and sends the client's first bytes. The channel
-// delivers the result of Serve.
+// connectOverPipe connects to a Carrier in memory, so that the fake clock works, and sends the client's first bytes.
+// The returned Go channel delivers the result of Serve.
 func onAPipe(t *testing.T, o Options, first string) (*bare, <-chan error) {
 	t.Helper()
 	ours, theirs := net.Pipe()
@@ -284,7 +284,8 @@ func onAPipe(t *testing.T, o Options, first string) (*bare, <-chan error) {
 	return &bare{Conn: ours, Framer: http2.NewFramer(ours, ours), t: t}, ended
 }
 
-// Who is left without a channel is told, whether the connection has begun or not, and so is whose channel is silent.
+// An idle connection without a channel gets a GOAWAY frame, whether or not the client has sent its preface. A silent
+// channel ends with the status Unavailable.
 func TestIdle(t *testing.T) {
 	for _, said := range []string{"", http2.ClientPreface} {
 		synctest.Test(t, func(t *testing.T) {
@@ -314,7 +315,7 @@ func TestClose(t *testing.T) {
 	require.NoError(t, <-w.ended)
 }
 
-// A server may stop when a client has just connected: that is no fault of the client.
+// A server may stop just after a client has connected. Serve must not report that as an error.
 func TestCloseBeforeTheConnectionBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
@@ -325,7 +326,7 @@ func TestCloseBeforeTheConnectionBegins(t *testing.T) {
 	})
 }
 
-// HTTP/2 that is against its rules ends the connection, and the client is told.
+// A violation of HTTP/2's rules ends the connection, and a GOAWAY frame gives the client the reason.
 func TestBrokenConnections(t *testing.T) {
 	for name, test := range map[string]struct {
 		bytes string
@@ -339,7 +340,7 @@ func TestBrokenConnections(t *testing.T) {
 		"a push":                        {"000005" + "05" + "04" + "00000001" + "0000000282", "PROTOCOL_ERROR"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { // the carrier has only a second for its last words
+			synctest.Test(t, func(t *testing.T) { // use the fake clock, because the carrier has only a second to send GOAWAY
 				b, ended := onAPipe(t, Options{}, http2.ClientPreface)
 				require.NoError(t, b.WriteSettings())
 				_, err := b.Write(unhex(t, test.bytes))
@@ -358,7 +359,7 @@ func TestBrokenConnections(t *testing.T) {
 	require.Error(t, <-w.ended)
 }
 
-// A client that asks for answers without reading them is given up.
+// A client that keeps sending pings without reading the responses is disconnected.
 func TestPingsThatNobodyReads(t *testing.T) {
 	w := newWorld(t, Options{}, rpc.Options{})
 	b := w.bare()

@@ -158,6 +158,7 @@ func appendMessage(dst []byte, f *frame.Frame) []byte {
 	return dst
 }
 
+// appendEntry appends one pair of the head map.
 func appendEntry(dst []byte, key, value string) []byte {
 	n := protowire.SizeTag(1) + protowire.SizeBytes(len(key)) + protowire.SizeTag(2) + protowire.SizeBytes(len(value))
 	dst = protowire.AppendTag(dst, fieldHead, protowire.BytesType)

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// javaRegisterTM and javaPing are what the client of Java Seata 2.5.0 sent over
-// gRPC: messages in the codec GRPC (40).
+// javaRegisterTM and javaPing are messages that the Java client of Seata 2.5.0 has sent over gRPC, in the codec GRPC
+// (40).
 const (
 	javaRegisterTM = "08011a120a0d636f6d70726573732d747970651201301a100a0a636f6465632d747970651202343022fe010a4d747970652e676f6f676c65617069732e" +
 		"636f6d2f6f72672e6170616368652e73656174612e70726f746f636f6c2e70726f746f6275662e5265676973746572544d5265717565737450726f746f12" +
@@ -87,8 +87,8 @@ func TestWhatIsNoMessage(t *testing.T) {
 	}
 }
 
-// check turns foreign bytes into a frame or a typed error; a frame stays what it
-// is when it goes back and forth.
+// checkConversion converts arbitrary bytes to a frame. The result must be either a known error, or a frame that stays
+// the same when it is converted to a gRPC message and back.
 func check(tb testing.TB, b []byte) {
 	got, err := appendFrame(nil, b)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// conversation is what a client sends: its preface, settings, a channel with two
-// messages, and the end.
+// conversation returns the bytes that a client sends: the preface, its settings, and a channel with two messages, which
+// it then ends.
 func conversation(tb testing.TB, fields ...string) []byte {
 	tb.Helper()
 	var b bytes.Buffer
@@ -46,8 +46,8 @@ func conversations(tb testing.TB) [][]byte {
 	}
 }
 
-// serve gives b to a Carrier as all that a client sends, and fails unless it
-// ends by itself and with it every goroutine it started.
+// serve passes b to a Carrier as the client's entire input. It fails the test unless the Carrier and all its goroutines
+// end by themselves.
 func serve(tb testing.TB, b []byte) {
 	ours, theirs := net.Pipe()
 	c := NewCarrier(theirs, Options{Accept: func(stream net.Conn) { rpc.New(stream, rpc.Options{Handler: beginner}).Wait() }})
@@ -58,7 +58,7 @@ func serve(tb testing.TB, b []byte) {
 		defer close(read)
 		_, _ = io.Copy(io.Discard, ours)
 	}()
-	_, _ = ours.Write(b) // it may be refused before it is all sent
+	_, _ = ours.Write(b) // the Carrier may close the connection before it has read everything
 	_ = ours.Close()
 	select {
 	case err := <-ended:
@@ -69,10 +69,9 @@ func serve(tb testing.TB, b []byte) {
 	<-read
 }
 
-// Whatever happened to what a client sends, the connection ends, no goroutine is
-// left and nothing panics.
+// However the client's input is damaged, the connection must end without a panic and without leaking goroutines.
 func TestDamagedConversations(t *testing.T) {
-	const every = 17 // a prime: a sample with damage of every kind at every place
+	const every = 17 // a prime, so that the sample spreads over all bits and positions
 	n := 0
 	for _, b := range conversations(t) {
 		serve(t, b)

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// code is a gRPC status code.
+// statusCode is a gRPC status code.
 type code int
 
 // The status codes with which this package ends streams.

@@ -25,8 +25,8 @@ type stream struct {
 
 	partial []byte // the start of an incomplete message
 	in      []byte // converted frames, waiting for Read
-	taken   int    // the number of bytes of in that Read has returned
-	owed    int    // window to give back to the client once in has been read
+	taken   int    // the number of bytes of input that Read has returned
+	owed    int    // the window to give back to the client once input has been read
 	ended   error  // the reason why no more input will arrive
 	half    bool   // the client has closed its side; see endOfStream
 	waiting int    // the number of requests without a response
@@ -50,7 +50,7 @@ func (s *stream) receive(data []byte, size int) {
 		data = s.partial
 	}
 	for len(data) >= prefixLen {
-		if data[0] != 0 {
+		if data[0] != 0 { // the compression flag
 			s.end(fmt.Errorf("%w: it is compressed; use the key %s of headMap instead", errMessage, keyCompressor))
 			return
 		}
@@ -78,7 +78,8 @@ func (s *stream) receive(data []byte, size int) {
 	s.carrier.changed.Broadcast()
 }
 
-// message converts one gRPC message to a frame, and appends the frame to s.in. The caller must hold carrier.mu.
+// receiveMessage converts one gRPC message to a frame, and appends the frame to s.input. The caller must hold
+// carrier.mu.
 func (s *stream) message(b []byte) error {
 	start := len(s.in)
 	in, err := appendFrame(s.in, b)
@@ -133,7 +134,7 @@ func (s *stream) Read(p []byte) (int, error) {
 	switch {
 	case s.closed:
 		return 0, net.ErrClosed
-	case s.taken < len(s.in):
+	case s.taken < len(s.in): // return the buffered input before any error
 	case s.ended != nil:
 		return 0, s.ended
 	case len(s.partial) > 0:

@@ -24,18 +24,18 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// patience bounds every wait of a test; it is met only when something is wrong.
+// testTimeout limits every wait in a test. It expires only if something is wrong.
 const patience = 5 * time.Minute
 
-// world is a server of Carriers whose channels answer GlobalBegin with its name
-// as the XID.
+// testServer serves each connection with a Carrier. By default, its channels respond to a GlobalBegin with the
+// transaction's name as the XID.
 type world struct {
 	t       testing.TB
 	address string
-	// carriers are those that were accepted, ended what their Serve returned.
+	// carriers receives the Carrier of each accepted connection, and ended receives the result of its Serve.
 	carriers chan *Carrier
 	ended    chan error
-	// channels are the open ones.
+	// channels receives each channel that a client opens.
 	channels chan *rpc.Conn
 }
 
@@ -73,14 +73,14 @@ func newWorld(t testing.TB, o Options, ro rpc.Options) *world {
 	return w
 }
 
-// beginner answers every GlobalBegin with its name as the XID.
+// replyToBegin is a handler that responds to every GlobalBegin, and uses the transaction's name as the XID.
 func beginner(c *rpc.Conn, r rpc.Request) {
 	if m, ok := r.Message.(*protocol.GlobalBegin); ok {
 		_ = c.Reply(r, &protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: m.Name}, r.Head)
 	}
 }
 
-// raw leaves messages as they are.
+// rawCodec is a gRPC codec that passes the bytes of messages through unchanged.
 type raw struct{}
 
 func (raw) Marshal(v any) ([]byte, error) { return *v.(*[]byte), nil }
@@ -92,7 +92,7 @@ func (raw) Name() string { return "proto" }
 
 var _ encoding.Codec = raw{}
 
-// dial is a client of the gRPC library.
+// dial connects to the server with the gRPC library's client.
 func (w *world) dial() *grpc.ClientConn {
 	w.t.Helper()
 	conn, err := grpc.NewClient(w.address, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -101,7 +101,7 @@ func (w *world) dial() *grpc.ClientConn {
 	return conn
 }
 
-// call is a channel of it.
+// call is a channel that the gRPC library's client has opened.
 type call struct {
 	grpc.ClientStream
 	t testing.TB
@@ -117,7 +117,7 @@ func (w *world) call(conn *grpc.ClientConn, method string, options ...grpc.CallO
 	return &call{s, w.t}
 }
 
-// message is m in the envelope.
+// message encodes m as a GrpcMessageProto.
 func message(t testing.TB, kind byte, id int32, m protocol.Message, head map[string]string) []byte {
 	t.Helper()
 	f := frame.Frame{MessageType: kind, Codec: 1, ID: id, Head: head}
@@ -155,7 +155,7 @@ func (c *call) receive() (frame.Frame, protocol.Message) {
 	return open(c.t, b)
 }
 
-// bare is a client of HTTP/2's frames.
+// http2Client is a client that reads and writes HTTP/2 frames directly.
 type bare struct {
 	net.Conn
 	*http2.Framer
@@ -176,7 +176,7 @@ func (w *world) bare(settings ...http2.Setting) *bare {
 	return b
 }
 
-// begin begins a stream with header fields, which alternate with their values.
+// begin opens a stream. fields holds alternating header names and values.
 func (b *bare) begin(id uint32, fields ...string) {
 	b.t.Helper()
 	var block sliceWriter
@@ -194,12 +194,12 @@ func (s *sliceWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// prefixed is a message as it lies in DATA frames.
+// prefixed adds gRPC's five-byte prefix to a message, as required in DATA frames.
 func prefixed(m []byte) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(m))), m...)
 }
 
-// next is the next frame that is no settings and no window update.
+// next returns the next frame, skipping SETTINGS and WINDOW_UPDATE frames.
 func (b *bare) next() http2.Frame {
 	b.t.Helper()
 	for {

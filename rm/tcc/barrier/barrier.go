@@ -81,6 +81,7 @@ func FromMetadata(md map[string][]string) (Barrier, error) {
 	return read(func(name string) []string { return md[strings.ToLower(name)] })
 }
 
+// parseHeaders builds and validates a Barrier. values returns all values of the header with the given name.
 func read(values func(name string) []string) (b Barrier, err error) {
 	texts := make(map[string]string, 4)
 	for _, name := range []string{HeaderXID, HeaderBranch, HeaderOp, HeaderAction} {
@@ -137,6 +138,7 @@ func (b Barrier) Do(ctx context.Context, f *fence.Fence, fn func(tx *sql.Tx) err
 	return fmt.Errorf("%w: operation %q", ErrNoBarrier, b.Op)
 }
 
+// refused wraps an error that Refuse has marked as final.
 type refused struct{ error }
 
 func (r refused) Unwrap() error { return r.error }

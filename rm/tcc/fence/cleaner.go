@@ -119,8 +119,8 @@ func ofCalls(names []any) string {
 	return "status = ? AND gmt_modified < @ AND action_name IN (" + strings.TrimSuffix(strings.Repeat("?, ", len(names)), ", ") + ")"
 }
 
-// uncompensated returns the next page of XIDs that have records matching ofCalls, in ascending order and starting after
-// the XID last.
+// listUncompensatedXIDs returns the next page of XIDs that have records matching uncompensatedCallsCondition, in
+// ascending order and starting after lastXID.
 func (f *Fence) uncompensated(ctx context.Context, before, last string, names []any) (xids []string, err error) {
 	args := append([]any{last, tried, before}, names...)
 	rows, err := f.db.QueryContext(outside(ctx),
@@ -139,7 +139,8 @@ func (f *Fence) uncompensated(ctx context.Context, before, last string, names []
 	return xids, rows.Err()
 }
 
-// cleanCallsOf deletes the old records of compensable calls in transaction x, if ended reports that x is over.
+// cleanCallsOf deletes the old records of compensable calls in the transaction globalXID, if ended reports that the
+// transaction is over.
 func (f *Fence) cleanCallsOf(ctx context.Context, x, before string, names []any, ended func(context.Context, string) (bool, error)) (int64, error) {
 	over, err := ended(ctx, x)
 	if err != nil || !over {

@@ -19,9 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// counting is a connector that counts what the database has to make durable: the
-// commits of local transactions, and statements that change something outside of
-// one.
+// counting is a connector that counts the writes that the database must make durable: commits of local transactions,
+// and statements that change data outside of a transaction.
 type counting struct {
 	driver  driver.Driver
 	dsn     string
@@ -38,7 +37,7 @@ func (c counting) Connect(context.Context) (driver.Conn, error) {
 	return &countingConn{wholeConn: inner.(wholeConn), commits: c.commits}, nil
 }
 
-// wholeConn is what the drivers of all databases have.
+// wholeConn lists the connection interfaces that the drivers of all tested databases implement.
 type wholeConn interface {
 	driver.Conn
 	driver.ConnBeginTx
@@ -88,8 +87,8 @@ func (t countingTx) Rollback() error {
 	return t.Tx.Rollback()
 }
 
-// The database's commits are what limits fenced actions: there is one for each
-// branch and phase, and none for a call that changes nothing.
+// Database commits limit the throughput of fenced actions. The fence must commit once for each phase of a branch, and
+// never for a call that changes nothing.
 func TestOneCommitForEachBranchAndPhase(t *testing.T) {
 	onEachDatabaseAt(t, func(t *testing.T, plain *sql.DB, dsn string) {
 		var commits atomic.Int64
@@ -139,7 +138,7 @@ func TestGuardedCall(t *testing.T) {
 			assert.Equal(t, protocol.BranchPhaseTwoRollbacked, status)
 			assert.Zero(t, frozen(t, db))
 		}
-		b.ID = 2 // its call comes after its compensation
+		b.ID = 2 // this branch's call arrives after its compensation
 		_, err = reg.resource.Rollback(t.Context(), b)
 		require.NoError(t, err)
 		reg.id = 2
@@ -153,8 +152,8 @@ func TestGuardedCall(t *testing.T) {
 	assert.ErrorContains(t, err, "required")
 }
 
-// The record of a call that stands may go when its transaction has ended, and no
-// earlier: without it, its compensation would do nothing.
+// The record of an uncompensated call may be deleted only after its transaction has ended. Without the record, the
+// call's compensation would do nothing.
 func TestCleanCalls(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
 		f := newFence(t, db)
@@ -167,7 +166,7 @@ func TestCleanCalls(t *testing.T) {
 			record("tc:8091:900", 1, "freeze", 1, 3*time.Hour), // a TCC action
 			record("tc:8091:901", 1, "book", 1, time.Minute), record("tc:8091:902", 1, "book", 3, 3*time.Hour),
 		}
-		for i := range 450 { // more than two batches, of which every third has not ended
+		for i := range 450 { // more than two batches; every third transaction has not ended
 			x := fmt.Sprintf("tc:8091:%03d", i)
 			records = append(records, record(x, 1, "book", 1, 3*time.Hour), record(x, 2, "book", 1, 3*time.Hour))
 		}

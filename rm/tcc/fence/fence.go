@@ -71,8 +71,8 @@ type Fence struct {
 	table string
 	// postgres selects PostgreSQL's syntax: numbered placeholders, and casts for timestamps.
 	postgres bool
-	// probed is set by the first try, which checks whether the database is behind a sharding proxy. New cannot make
-	// that check, because it has no context.
+	// proxyChecked is set by the first try, which checks whether the database is behind a sharding proxy. New cannot
+	// make that check, because it has no context.
 	probed atomic.Bool
 	// sharded is set by NewSharded, and shardKey by Shard.
 	sharded  bool
@@ -155,6 +155,7 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 	case err == nil:
 		return nil
 	case !begun && errors.Is(context.Cause(ctx), action.ErrRolledBack):
+		// The cancel arrived before fn could start, and canceled ctx.
 		return fmt.Errorf("try of branch %d of %s: %w, or gets one: its cancel has come: %w", b.ID, b.XID, ErrSuspended, err)
 	case existing != absent:
 		return fmt.Errorf("try of branch %d of %s: %w: %s", b.ID, b.XID, ErrSuspended, existing)
@@ -165,8 +166,9 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 // try inserts the branch's record and runs fn, in one local transaction. If the insert fails and the branch already has
 // a record, try returns that record's status together with the error.
 func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) (existing status, err error) {
+	// The first try warns if the database is behind a sharding proxy. PostgreSQL needs no check: its only known
+	// sharding proxy rejects the fence's statements.
 	if !f.postgres && !f.sharded && !f.probed.Swap(true) {
-		// PostgreSQL needs no check: its only known sharding proxy rejects the fence's statements.
 		shardproxy.Warn(outside(ctx), f.db, false, f.table)
 	}
 	insertFailed := false
@@ -228,7 +230,9 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 		return err
 	}
 	if s == absent {
-		b.ResourceID = fmt.Sprintf("%.64s", b.ResourceID) // the try may have failed because its name does not fit into the table
+		// No try has been recorded, so insert a record that blocks a late try. Truncate the action's name, because the
+		// try may have failed for the very reason that the name does not fit into the table.
+		b.ResourceID = fmt.Sprintf("%.64s", b.ResourceID)
 		err := f.inTx(ctx, b, func(tx *sql.Tx) error { return f.insert(ctx, tx, b, suspended) })
 		if err == nil {
 			return nil
@@ -253,8 +257,8 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 	return err
 }
 
-// end changes the branch's status from tried to s and runs fn, in one local transaction. If the branch has no record
-// with the status tried, end returns found == false, and neither runs fn nor commits.
+// finishBranch changes the branch's status from tried to s and runs fn, in one local transaction. If the branch has no
+// record with the status tried, finishBranch returns found == false, and neither runs fn nor commits.
 func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.Tx) error) (found bool, err error) {
 	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
 		where, key := f.recordOf(b)
@@ -279,7 +283,8 @@ func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.
 // errConcurrentEnd means that another call changed the record between cancel's read and its update.
 var errConcurrentEnd = errors.New("another order is ending the branch at this moment; repeat this order")
 
-// errUnchanged makes inTx roll back when the UPDATE in end matched no record. It is never returned to the user.
+// errUnchanged makes inTx roll back when the UPDATE in finishBranch matched no record. It is never returned to the
+// user.
 var errUnchanged = errors.New("nothing to change")
 
 // remedied adds advice on creating the fence table to err, if err says that the table does not exist.

@@ -32,13 +32,13 @@ import (
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
-// onEachDatabase runs test at the same time on a fresh SQLite file and a fresh database of
-// each server, with the fence table of script/ and a table "account" of one row.
+// onEachDatabase runs test concurrently on a fresh SQLite file and on a fresh database of each server. Each database
+// has the fence table from script/, and a table "account" with one row.
 func onEachDatabase(t *testing.T, test func(t *testing.T, db *sql.DB)) {
 	onEachDatabaseAt(t, func(t *testing.T, db *sql.DB, _ string) { test(t, db) })
 }
 
-// onEachDatabaseAt also says where the database is.
+// onEachDatabaseAt is like onEachDatabase, but also passes the database's DSN to test.
 func onEachDatabaseAt(t *testing.T, test func(t *testing.T, db *sql.DB, dsn string)) {
 	t.Helper()
 	on := func(driver string, dsn func(t testing.TB) string) func(*testing.T) {
@@ -57,8 +57,7 @@ func onEachDatabaseAt(t *testing.T, test func(t *testing.T, db *sql.DB, dsn stri
 	testenv.Together(t, parts)
 }
 
-// What the fence writes does not depend on how PostgreSQL's driver executes, or
-// on the session's time zone.
+// The fence's records must not depend on the exec mode of the PostgreSQL driver, or on the session's time zone.
 func TestPostgreSQLsDriverMayExecuteAsItLikes(t *testing.T) {
 	for _, mode := range []string{"exec", "simple_protocol"} {
 		onDatabase(t, "pgx", testenv.PostgreSQL(t)+"&TimeZone=Asia/Tokyo&default_query_exec_mode="+mode, func(t *testing.T, db *sql.DB) {
@@ -77,7 +76,7 @@ func TestPostgreSQLsDriverMayExecuteAsItLikes(t *testing.T) {
 	}
 }
 
-// text writes "?" as the database wants it.
+// rebind converts the "?" placeholders of statement to the database's syntax.
 func text(db *sql.DB, statement string) string {
 	if _, ok := db.Driver().(*stdlib.Driver); !ok {
 		return statement
@@ -88,7 +87,7 @@ func text(db *sql.DB, statement string) string {
 	return statement
 }
 
-// callers are as many as work in the database at once, however many want to.
+// maxConnections limits how many callers work in the database at once.
 const callers = 16
 
 func onDatabase(t *testing.T, driver, dsn string, test func(t *testing.T, db *sql.DB)) {
@@ -96,7 +95,7 @@ func onDatabase(t *testing.T, driver, dsn string, test func(t *testing.T, db *sq
 	require.NoError(t, err)
 	defer func() { assert.NoError(t, db.Close()) }()
 	db.SetMaxOpenConns(callers)
-	for range 2 { // what is there stays
+	for range 2 { // the second call must accept the existing table
 		require.NoError(t, fence.CreateTable(t.Context(), db, driver))
 	}
 	for _, statement := range []string{"CREATE TABLE account (id INT PRIMARY KEY, frozen INT NOT NULL)", "INSERT INTO account VALUES (1, 0)"} {
@@ -107,7 +106,7 @@ func onDatabase(t *testing.T, driver, dsn string, test func(t *testing.T, db *sq
 	assert.Zero(t, db.Stats().InUse, "every connection is back in the pool")
 }
 
-// The scripts for migration tools are what CreateTable runs.
+// The scripts that are shipped for migration tools must be the same as the scripts that CreateTable runs.
 func TestScriptsAreTheSame(t *testing.T) {
 	for driver, script := range map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"} {
 		want, err := os.ReadFile(filepath.Join("..", "..", "..", "script", "client", "tcc", "db", script+".sql"))
@@ -148,7 +147,7 @@ func frozen(t *testing.T, db *sql.DB) (n int) {
 	return n
 }
 
-// recorded is the stored status of a branch, 0 without a record.
+// recorded returns the stored status of a branch, or 0 if the branch has no record.
 func recorded(t *testing.T, db *sql.DB, b rm.Branch) (status int) {
 	t.Helper()
 	err := db.QueryRow(text(db, "SELECT status FROM tcc_fence_log WHERE xid = ? AND branch_id = ?"), b.XID, b.ID).Scan(&status)
@@ -195,8 +194,8 @@ func TestPanicRollsTheLocalTransactionBack(t *testing.T) {
 	})
 }
 
-// TestTryAndCancelRace: whoever comes first, a try that succeeded is undone and
-// a try that did not leaves nothing.
+// TestTryAndCancelRace runs a try and its cancel concurrently. In either order, a successful try must be undone, and a
+// refused try must leave no change.
 func TestTryAndCancelRace(t *testing.T) {
 	const branches = 40
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
@@ -209,7 +208,7 @@ func TestTryAndCancelRace(t *testing.T) {
 				}
 			})
 			wg.Go(func() { cancelUntilDone(t, f, branch(id)) })
-			wg.Go(func() { cancelUntilDone(t, f, branch(id)) }) // the order arrives twice
+			wg.Go(func() { cancelUntilDone(t, f, branch(id)) }) // the rollback request arrives twice
 		}
 		wg.Wait()
 		assert.Zero(t, frozen(t, db))
@@ -219,8 +218,7 @@ func TestTryAndCancelRace(t *testing.T) {
 	})
 }
 
-// cancelUntilDone repeats as the coordinator does: two orders at once may
-// disturb each other.
+// cancelUntilDone retries a cancel as the coordinator does, because one of two concurrent cancels may fail.
 func cancelUntilDone(t *testing.T, f *fence.Fence, b rm.Branch) {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
 		err := f.Cancel(t.Context(), b, add(-1))
@@ -235,8 +233,8 @@ func cancelUntilDone(t *testing.T, f *fence.Fence, b rm.Branch) {
 	assert.Fail(t, "cancel never succeeds", "branch %d", b.ID)
 }
 
-// TestEmptyRollbacksDoNotDisturbEachOther: neighbouring branches without a
-// record are cancelled at once. A locking look would deadlock on the gap.
+// TestEmptyRollbacksDoNotDisturbEachOther concurrently cancels neighbouring branches that have no record. A locking
+// read would deadlock on the gap lock.
 func TestEmptyRollbacksDoNotDisturbEachOther(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
 		f := newFence(t, db)
@@ -280,7 +278,7 @@ func TestGuardedAction(t *testing.T) {
 	})
 }
 
-// registry is a Coordinator that gives every branch the same id, 1 if none is set.
+// registry is a fake Coordinator that gives every branch the ID in its field id, or 1 if that field is not set.
 type registry struct {
 	rm.Coordinator
 	resource   rm.Resource
@@ -305,7 +303,7 @@ func TestGuardLeavesMissingFunctionsMissing(t *testing.T) {
 	assert.ErrorContains(t, err, "required")
 }
 
-// record is a row of the fence table that is so old.
+// record returns the SQL values of a fence table row with the given age.
 func record(x string, id int64, action string, status int, age time.Duration) string {
 	at := time.Now().Add(-age).UTC().Format("2006-01-02 15:04:05.000")
 	return fmt.Sprintf("('%s', %d, '%s', %d, '%s', '%s')", x, id, action, status, at, at)
@@ -373,8 +371,8 @@ func TestFailuresAreTold(t *testing.T) {
 	assert.ErrorIs(t, f.Cancel(cancelled, branch(1), none), context.Canceled)
 }
 
-// A try that gets to its database only after its branch was cancelled does not run, whether or not its
-// context has ended already.
+// A try that reaches its database only after its branch was cancelled must not run, whether or not its context has
+// already ended.
 func TestATryThatIsCancelledBeforeItBegins(t *testing.T) {
 	onDatabase(t, "sqlite", "file:"+filepath.Join(t.TempDir(), "f.db"), func(t *testing.T, db *sql.DB) {
 		f := newFence(t, db)
@@ -387,7 +385,8 @@ func TestATryThatIsCancelledBeforeItBegins(t *testing.T) {
 	})
 }
 
-// Its try fails where the database refuses a name that does not fit. The rollback must not fail, too: it would never end.
+// If the database refuses an action name that is too long, the try fails. The cancel must still succeed, or the
+// rollback would never end.
 func TestABranchWithALongNameIsCancelled(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
 		f := newFence(t, db)
@@ -399,7 +398,7 @@ func TestABranchWithALongNameIsCancelled(t *testing.T) {
 	})
 }
 
-// Whoever has forgotten the table reads how to create it.
+// If the fence table is missing, the error must explain how to create it.
 func TestAMissingTableIsNamedWithItsRemedy(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
 		f := newFence(t, db)

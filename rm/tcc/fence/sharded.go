@@ -57,7 +57,7 @@ func (f *Fence) checkPlacement(ctx context.Context, businessTables []string) err
 		if err != nil {
 			return err
 		}
-		if i == 0 {
+		if i == 0 { // the fence table itself
 			own = placement
 		}
 		switch {

@@ -20,7 +20,8 @@ const (
 	// compensationSuffix ends the idempotency key that the saga engine gives to a compensation.
 	compensationSuffix = ":undo"
 	// raceAttempts limits how often a call is attempted when it loses races against other calls with the same key.
-	raceAttempts  = 10
+	raceAttempts = 10
+	// mysqlDeadlock is MySQL's error number for a deadlock.
 	mysqlDeadlock = 1213
 )
 
@@ -49,9 +50,9 @@ func (f *Fence) Step(ctx context.Context, key, name string, fn func(ctx context.
 	err := retryLostRaces(ctx, fn, func(fn func(*sql.Tx) error) error {
 		existing, err := f.try(ctx, b, fn)
 		switch existing {
-		case absent:
+		case absent: // no earlier record was found, so err is the result of this call
 			return err
-		case tried:
+		case tried: // the key has been recorded before
 			return f.checkStepName(ctx, b)
 		}
 		return fmt.Errorf("its compensation has already arrived: %w", ErrSuspended)

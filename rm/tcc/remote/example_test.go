@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/remote"
 )
 
-// A service that knows no coordinator is called by URL, and learns from headers
-// which branch a call is for.
+// The service has no connection to the coordinator. It is called by URL, and the headers say which branch a call is
+// for.
 func ExampleParticipants_Call() {
 	stock := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, r.Header.Get("Qiao-Op"), "branch", r.Header.Get("Qiao-Branch"), "of", r.Header.Get("Qiao-Xid"))
@@ -24,7 +24,7 @@ func ExampleParticipants_Call() {
 		return
 	}
 	defer participants.Close()
-	inside := xid.NewContext(ctx, theXID) // in an application: what tm.Run gives
+	inside := xid.NewContext(ctx, theXID) // in an application, tm.Run provides this context
 	answer, err := participants.Call(inside, remote.Call{
 		Try: stock.URL + "/reserve", Confirm: stock.URL + "/take", Cancel: stock.URL + "/give-back",
 		Body: []byte(`{"item":"hat"}`),

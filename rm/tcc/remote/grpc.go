@@ -44,6 +44,7 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 			return nil, err
 		}
 	}
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), bytes.NewReader(message))
 	if err != nil {
 		return nil, err
@@ -55,6 +56,7 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 		const most = 99_999_999 // gRPC allows at most eight digits
 		r.Header.Set("Grpc-Timeout", fmt.Sprintf("%dm", min(max(time.Until(deadline).Milliseconds(), 1), most)))
 	}
+
 	response, body, err := exchange(p.grpc, r)
 	if err != nil {
 		return nil, err

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/barrier"
 )
 
-// maxAnswer is the largest response body that is accepted from a participant. maxReason is how much of a body is quoted
-// in an error. Both are in bytes.
+// maxResponseSize is the largest response body that is accepted from a participant. maxReasonSize is how much of a body
+// is quoted in an error. Both are in bytes.
 const (
 	maxAnswer = 4 << 20
 	maxReason = 400

@@ -49,7 +49,8 @@ func proxyOf(r *http.Request) (*url.URL, error) {
 
 const bypassProxy = "; to connect directly, name the participant in NO_PROXY or set remote.Config.DirectGRPC"
 
-// dial connects to address. If ctx carries a proxy (see proxied), the connection is a tunnel through that proxy.
+// dial connects to address. If ctx carries a proxy (see withTunnelProxy), the connection is a tunnel through that
+// proxy.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	proxy, tunnelled := ctx.Value(proxyKey{}).(*url.URL)
 	if !tunnelled {
@@ -59,9 +60,11 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to the proxy %s: %w"+bypassProxy, proxy.Redacted(), err)
 	}
+
+	// If ctx ends during the CONNECT request, close the connection to interrupt the request.
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	reader, err := tunnel(conn, proxy, address)
-	if !stop() {
+	if !stop() { // ctx has ended, so the connection is closed
 		err = context.Cause(ctx)
 	}
 	if err != nil {
@@ -83,8 +86,8 @@ func dialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
-// tunnel sends a CONNECT request for address to the proxy. All further reads must use the returned reader, because it
-// may have buffered data that follows the proxy's response.
+// openTunnel sends a CONNECT request for address to the proxy. All further reads must use the returned reader, because
+// it may have buffered data that follows the proxy's response.
 func tunnel(conn net.Conn, proxy *url.URL, address string) (*bufio.Reader, error) {
 	r := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: address}, Host: address, Header: make(http.Header)}
 	if user := proxy.User; user != nil {
@@ -105,7 +108,7 @@ func tunnel(conn net.Conn, proxy *url.URL, address string) (*bufio.Reader, error
 	return reader, nil
 }
 
-// tunnelConn is a connection through a proxy. It reads through the buffered reader that tunnel returned.
+// tunnelConn is a connection through a proxy. It reads through the buffered reader that openTunnel returned.
 type tunnelConn struct {
 	net.Conn
 	reader *bufio.Reader

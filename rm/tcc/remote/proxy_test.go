@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/remote"
 )
 
-// theProxy is where HTTP_PROXY points in this process, which reads it once. It is not used
-// for addresses of this machine, and so by no other test.
+// theProxy listens at the address in HTTP_PROXY, which net/http reads only once in a process. Requests to local
+// addresses bypass the proxy, so other tests do not use it.
 var theProxy net.Listener
 
 func TestMain(m *testing.M) {
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	leaks.VerifyTestMain(m)
 }
 
-// A proxy passes on HTTP/1, and tunnels for who asks for it.
+// An HTTP proxy forwards only HTTP/1, so a gRPC call must ask it for a CONNECT tunnel.
 func TestGRPCThroughAProxy(t *testing.T) {
 	s := newStock(t)
 	s.serveGRPC(t)

@@ -212,6 +212,7 @@ func (p *Participants) allowed(target string) (*url.URL, error) {
 	return u, nil
 }
 
+// invoke calls one operation of a participant at the URL target, over HTTP or gRPC, and returns the response body.
 func (p *Participants) invoke(ctx context.Context, op barrier.Op, target string, c Call) ([]byte, error) {
 	u, err := p.allowed(target)
 	if err != nil {

@@ -39,7 +39,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/remote"
 )
 
-// registry is a Coordinator that keeps what it was told.
+// registry is a fake Coordinator that records the registered resource and branches.
 type registry struct {
 	rm.Coordinator
 	resource rm.Resource
@@ -56,18 +56,18 @@ func (r *registry) RegisterBranch(_ context.Context, reg rm.Registration) (int64
 	return int64(len(r.branches)), nil
 }
 
-// last is the order for the branch that was registered last.
+// last returns the most recently registered branch, as a phase-two request would carry it.
 func (r *registry) last() rm.Branch {
 	reg := r.branches[len(r.branches)-1]
 	return rm.Branch{XID: reg.XID, ID: int64(len(r.branches)), Type: reg.Type, ResourceID: reg.ResourceID, ApplicationData: reg.ApplicationData}
 }
 
-// stock is a participant that knows no coordinator: a database with a fence
-// table, served over HTTP and gRPC.
+// stock is a participant without a connection to the coordinator. It has a database with a fence table, and is served
+// over HTTP and gRPC.
 type stock struct {
 	db    *sql.DB
 	fence *fence.Fence
-	// web and rpc are where it is served; down makes it answer nothing useful.
+	// web and rpc are the addresses of the HTTP and gRPC servers. While down is set, the calls fail.
 	web, rpc string
 	down     atomic.Bool
 }
@@ -108,7 +108,7 @@ func (s *stock) serveHTTP(t *testing.T) {
 	s.web = server.URL
 }
 
-// move is the business of all three operations.
+// move is the business logic of all three operations.
 func move(tx *sql.Tx, op barrier.Op, n int) error {
 	statement := map[barrier.Op]string{
 		barrier.Try:     "UPDATE stock SET free = free - ?1, reserved = reserved + ?1 WHERE free >= ?1",
@@ -188,8 +188,7 @@ func overGRPC(s *stock, n int) remote.Call {
 
 const theXID = "tc:8091:42"
 
-// A service that is only HTTP or gRPC goes through every order of calls that
-// a coordinator may make of them.
+// A plain HTTP or gRPC service must handle every sequence of calls that the coordinator's requests can cause.
 func TestParticipantsWithoutAClient(t *testing.T) {
 	for name, call := range map[string]func(*stock, int) remote.Call{"HTTP": overHTTP, "gRPC": overGRPC} {
 		t.Run(name, func(t *testing.T) {
@@ -210,7 +209,7 @@ func TestParticipantsWithoutAClient(t *testing.T) {
 				assert.Equal(t, theXID+" orders", text.Value)
 			}
 			assert.Equal(t, [3]int{7, 3, 0}, s.numbers(t))
-			for range 2 { // the order comes twice
+			for range 2 { // the commit request arrives twice
 				status, err := commit()
 				require.NoError(t, err)
 				assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
@@ -252,7 +251,7 @@ func TestATryThatComesLateIsRefused(t *testing.T) {
 	held := make(chan struct{})
 	arrived := make(chan struct{}, 3)
 	late := make(chan int, 3)
-	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // a network that holds the try back
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { // simulates a network that delays the try
 		body, _ := io.ReadAll(r.Body)
 		if r.Header.Get(barrier.HeaderOp) == "try" {
 			arrived <- struct{}{}
@@ -293,7 +292,7 @@ func TestATryThatComesLateIsRefused(t *testing.T) {
 	assert.Equal(t, [3]int{10, 0, 0}, s.numbers(t))
 }
 
-// service answers the requests of a client without a network.
+// service is a fake HTTP transport that responds to a client's requests without a network.
 type service func(*http.Request) (status int, header http.Header, err error)
 
 func (s service) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -384,7 +383,7 @@ func TestWhatIsMalformedIsRefused(t *testing.T) {
 	assert.ErrorIs(t, err, tcc.ErrNoTransaction)
 }
 
-// What answers instead of a gRPC server is told apart from one.
+// A response that is not a successful gRPC response must cause an error that describes the problem.
 func TestAnswersThatAreNotGRPC(t *testing.T) {
 	for want, answer := range map[string]func(w http.ResponseWriter){
 		"404":             func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotFound) },
@@ -420,7 +419,7 @@ func TestAnswersThatAreNotGRPC(t *testing.T) {
 	}
 }
 
-// A participant that says no with a long page has said no.
+// A 409 response is a refusal even if its body exceeds the size limit.
 func TestALongRefusal(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusConflict)

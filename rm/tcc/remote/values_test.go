@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/remote"
 )
 
-// octets hands gRPC's messages on as they are.
+// octets is a gRPC codec that passes messages through as raw bytes.
 type octets struct{}
 
 func (octets) Name() string                  { return "proto" }
@@ -28,7 +28,7 @@ func (octets) Unmarshal(data []byte, v any) error {
 	return nil
 }
 
-// TestValuesArrive: each of the three operations of a participant gets the same bytes.
+// TestValuesArrive checks that all three operations of a participant receive the same bytes.
 func TestValuesArrive(t *testing.T) {
 	got := make(chan string, 3)
 	web := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -29,6 +29,7 @@ func Join[T any](plain T, view any) T {
 	return joined
 }
 
+// join implements Join. It copies the maps and lists that it descends into, so plain is not modified.
 func join(plain, view any) any {
 	switch v := plain.(type) {
 	case nil:
@@ -89,6 +90,7 @@ func holdsScalar(v any) bool {
 	return false
 }
 
+// replaceScalars returns a copy of v in which each Scalar is replaced by the result of replacement.
 func replace(v any, with func(Scalar) any) any {
 	switch v := v.(type) {
 	case Scalar:

@@ -9,7 +9,7 @@ import (
 
 type key struct{}
 
-// With returns a context in which Point calls hold.
+// With returns a context in which Point calls hook.
 func With(ctx context.Context, hold func(interval time.Duration)) context.Context {
 	return context.WithValue(ctx, key{}, hold)
 }

@@ -9,22 +9,22 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// script is the input of the one function that all sagas in code have.
+// script describes the actions of one saga. All sagas in code run the same function, which takes a script as its input.
 type script struct {
 	Key     string
 	Actions []action
-	// Halts: a failed step leaves the saga in doubt, for Forward.
+	// Halts makes a failed step leave the saga in doubt, so that Forward can continue it.
 	Halts bool
 }
 
-// action has one of Step, Sleep, Await, Group and Nested.
+// action is one element of a script. Exactly one of Step, Sleep, Await, Group and Nested is set.
 type action struct {
 	Step string `json:",omitempty"`
 	// Retried gives the step a retry policy. Optional makes the function ignore its error.
 	Retried, Optional bool          `json:",omitempty"`
 	Sleep             time.Duration `json:",omitempty"`
 	Await             string        `json:",omitempty"`
-	// Within is the time-out of Await.
+	// Within is the timeout of Await.
 	Within time.Duration `json:",omitempty"`
 	Group  [][]action    `json:",omitempty"`
 	Nested []action      `json:",omitempty"`
@@ -46,7 +46,7 @@ func (a action) String() string {
 	return fmt.Sprint("nested", a.Nested)
 }
 
-// The kinds of sagas in code, which differ in their time-outs. The first also runs nested.
+// flows lists the kinds of sagas in code, which differ in their timeouts. The first kind is also used for nested sagas.
 var flows = []string{"order", "lease", "loan"}
 
 func (p *process) play(c *saga.Context, s script) (int, error) {
@@ -93,13 +93,14 @@ func (p *process) act(c *saga.Context, s script, a action) (err error) {
 	return err
 }
 
-// stateMachine is a definition, and the steps that a success has done.
+// stateMachine holds the definition of a state machine, and the steps that a successful run performs.
 type stateMachine struct {
 	name, text string
 	steps      []string
 }
 
-// task is a state that calls the service of its machine. One whose name is the pivot cannot be undone.
+// task returns the JSON of a state that calls the service of its machine, together with its compensation. The pivot
+// state has no compensation, so it cannot be undone.
 func task(service, name, more string) string {
 	text := fmt.Sprintf(`"%s": {"Type": "ServiceTask", "ServiceName": %q, "ServiceMethod": "do", "Input": ["$.[key]", %q], %s`, name, service, name, more)
 	if name == pivot {
@@ -116,7 +117,7 @@ const (
 )
 
 var (
-	// flight runs within trip.
+	// flight is nested in the state machine trip.
 	flight = stateMachine{name: "flight", text: `{"Name": "flight", "Version": "1", "StartState": "seat", "States": {` +
 		task("flight", "seat", catchAll+`, "Next": "meal"`) + "," + task("flight", "meal", `"Next": "Done"`) + "," + ends + "}}"}
 
@@ -147,7 +148,7 @@ var (
 	items = []string{"hat", "cap", "tie"}
 )
 
-// install gives the engine the code of this build.
+// install registers the code of this process's build with its engine.
 func (p *process) install(ctx context.Context) error {
 	plan := &p.world.plan
 	p.flows = map[string]*saga.Flow[script, int]{}

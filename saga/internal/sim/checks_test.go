@@ -17,7 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// restless describes something that still has to happen without a timer's help, or returns "".
+// pendingWork describes something that must still happen without waiting for a timer. It returns "" if the world is at
+// rest.
 func (w *world) restless() string {
 	if w.requests > 0 {
 		return "a call of a user does not return"
@@ -44,7 +45,8 @@ func (w *world) restless() string {
 	return ""
 }
 
-// looseEnd describes what an ended saga in code must not leave behind under preset 2, or returns "".
+// missingFollowUp describes a lost signal, or a step in doubt that was not undone, of an ended saga in code. Preset 2
+// allows neither. It returns "" if there is none.
 func (w *world) looseEnd(o *order) string {
 	if o.script == nil {
 		return ""
@@ -66,7 +68,7 @@ func (w *world) looseEnd(o *order) string {
 	return ""
 }
 
-// failedSteps returns the names of the steps that have failed in an instance, or in one that is nested in it.
+// failedSteps returns the names of the steps that have failed in an instance or in its nested instances.
 func (i *instance) failedSteps() (names []string) {
 	for _, r := range i.rows {
 		switch {
@@ -88,12 +90,14 @@ func (o *order) pastPivot() bool {
 	return slices.ContainsFunc(o.root.rows, func(r *row) bool { return r.name == pivot && r.status != machine.Failed })
 }
 
-// needsOperator reports whether a saga was to be undone when that was impossible. Only work by hand ends it.
+// needsOperator reports whether a saga had to be undone after the step that cannot be undone. Only manual work can
+// finish that saga.
 func (o *order) needsOperator() bool {
 	return !o.root.live && o.root.compensation == machine.Unknown && o.pastPivot()
 }
 
-// restartedByUser reports whether the application may have changed an outcome that the coordinator had been told.
+// restartedByUser reports whether the application may have changed the saga's outcome after it was reported to the
+// coordinator.
 func (o *order) restartedByUser() bool { return o.hasSucceeded && o.compensated || o.reopened }
 
 // waits reports whether an instance only waits for timers that are not due and signals that were not sent.
@@ -115,8 +119,8 @@ func (i *instance) waits() bool {
 	return open > 0 && i.live && i.compensation == ""
 }
 
-// timeUp is when a saga has to give up. Once its transaction is to commit, only the engine's own limit applies, which
-// counts from the last restart.
+// giveUpTime returns the time at which a saga must give up. Once the coordinator retries the commit of its transaction,
+// only the engine's own timeout applies, which counts from the last restart.
 func (w *world) timeUp(o *order) time.Time {
 	if w.transaction(o.id).status == protocol.StatusCommitRetrying {
 		return o.root.resumed.Add(o.timeout)
@@ -145,14 +149,15 @@ func (w *world) nextDue() (next time.Time) {
 	return next
 }
 
-// checkAlarms checks, in a world at rest, that the coordinator does not count a saga that only waits as failing.
+// checkAlarms checks that the coordinator does not count a waiting saga as failing. The world must be at rest.
 func (w *world) checkAlarms() {
 	var failing, excused int
 	quiet := w.runUntil(patience, func() bool {
 		failing = w.coordinator.Stats().Failing
 		excused = 0
 		for _, o := range w.orders {
-			// A coordinator that times out early is one of those that have no such count.
+			// A coordinator with short timeouts stands for Seata's or an earlier release's. Those do not count failing
+			// transactions, so their retried rollbacks are excused.
 			if o.root != nil && (o.needsOperator() || w.plan.shortTimeouts && isRetriedRollback(w.transaction(o.id).status)) {
 				excused++
 			}
@@ -164,7 +169,7 @@ func (w *world) checkAlarms() {
 	}
 }
 
-// checkOutcomes compares the log with the coordinator, its history and the services' books.
+// checkOutcomes compares the log with the coordinator, the coordinator's history and the services' records.
 func (w *world) checkOutcomes() {
 	if w.halted {
 		return
@@ -191,7 +196,8 @@ func (w *world) checkOutcomes() {
 	}
 }
 
-// checkBooks checks that the services have done each step of a success once, and have undone all steps of any other saga.
+// checkServiceRecords checks that the services have done each step of a successful saga once, and have undone all steps
+// of any other saga.
 func (w *world) checkBooks(o *order) {
 	var standing, want []string
 	for _, e := range o.books {
@@ -217,7 +223,7 @@ func (w *world) checkBooks(o *order) {
 	}
 }
 
-// checkLeftovers checks that ended sagas leave nothing behind in the replicas, nor in the log's table of owners.
+// checkLeftovers checks that ended sagas leave nothing behind in the replicas or in the log's table of owners.
 func (w *world) checkLeftovers(idle map[string]int) {
 	var left string
 	clean := w.runUntil(patience, func() bool {
@@ -235,7 +241,7 @@ func (w *world) leftover(idle map[string]int) string {
 	}
 	now := goroutines()
 	for _, function := range slices.Sorted(maps.Keys(now)) {
-		if now[function] > 2*idle[function] { // a replica starts its loop for failed reports when it needs one
+		if now[function] > 2*idle[function] { // Allow for the loop that resends failed reports, which a replica starts on demand.
 			return fmt.Sprintf("%d goroutines of %s, and %d at the start", now[function], function, idle[function])
 		}
 	}
@@ -247,7 +253,7 @@ func (w *world) leftover(idle map[string]int) string {
 	return ""
 }
 
-// goroutines counts those that run code of the engine, by its outermost function.
+// countGoroutines counts the goroutines that run code of the engine, grouped by their outermost function in the engine.
 func goroutines() map[string]int {
 	stacks := make([]runtime.StackRecord, 2*runtime.NumGoroutine())
 	n, _ := runtime.GoroutineProfile(stacks)
@@ -264,7 +270,8 @@ func goroutines() map[string]int {
 	return counts
 }
 
-// findSaga returns the path from v to the id of a saga within a map or slice, or "". It follows only the types of the engine's own packages.
+// findSaga searches v for a saga id that is held in a map or slice. It returns the field path to that id, or "". It
+// follows only the types of the engine's own packages.
 func (w *world) findSaga(v reflect.Value, listed bool, seen map[uintptr]bool) string {
 	switch v.Kind() {
 	case reflect.String:

@@ -15,12 +15,13 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// pollEvery is the period of the coordinator's due-loop, which the scheduler runs so that it can rest during a leap.
+// pollEvery is the period of the coordinator's due-loop. The scheduler runs that loop, so that it can suspend the loop
+// during a leap.
 const pollEvery = 400 * time.Millisecond
 
-// transaction is what the coordinator has stored of a global transaction.
+// transaction holds the state that the coordinator has stored for a global transaction.
 type transaction struct {
-	// asked is when its begin was requested.
+	// requestedAt is the time at which the begin was requested.
 	asked    time.Time
 	key      string
 	status   protocol.GlobalStatus
@@ -34,7 +35,7 @@ func (w *world) transaction(xid string) *transaction {
 	return w.transactions[xid]
 }
 
-// startCoordinator starts a coordinator on the store that the one before has left.
+// startCoordinator starts a coordinator on the store that the previous coordinator has left behind.
 func (w *world) startCoordinator() {
 	ctx := context.Background()
 	w.coordinatorStops = make(chan struct{})
@@ -72,7 +73,7 @@ func (w *world) pollCoordinator() {
 	w.after(pollEvery+w.latency(), w.pollCoordinator)
 }
 
-// observedStore reports the coordinator's decisions.
+// observedStore is the coordinator's store. It notifies the world of the coordinator's decisions.
 type observedStore struct {
 	*memory.Store
 	w *world
@@ -125,7 +126,7 @@ type dispatcher struct {
 
 func (d dispatcher) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	select {
-	case <-d.stops: // a select may have come here by chance
+	case <-d.stops: // The coordinator has stopped, but a select in the caller may still have chosen this call at random.
 		return ext.Report{}
 	default:
 	}

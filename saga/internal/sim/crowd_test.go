@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// One seed in crowdInterval is a crowded world: seeds 7, 17, 27 and so on. It costs about three ordinary ones.
+// One seed in every crowdInterval produces a crowded world: seeds 7, 17, 27 and so on. A crowded world takes about as
+// long as three ordinary worlds.
 const (
 	crowdInterval = 10
 	firstCrowd    = 7
@@ -19,16 +20,17 @@ func isCrowded(seed uint64) bool { return seed%crowdInterval == firstCrowd }
 type crowdPlan struct {
 	// roundTrip is the time that one statement takes while the log is slow.
 	roundTrip time.Duration
-	// sagas is the size of the burst, and repeats the number of additional starts that reuse one of its business keys.
+	// sagas is the number of sagas in the burst. repeats is the number of additional starts that reuse the business key
+	// of one of these sagas.
 	sagas, repeats int
-	// slowBurst: the log is slow during the burst already, and not only during the hand-over.
+	// slowBurst makes the log slow during the burst too, and not only during the hand-over.
 	slowBurst bool
-	// crash: the replica with the most sagas is killed, so the survivors race for a takeover. Otherwise it closes
-	// gracefully, and they race for released sagas.
+	// If crash is set, the replica with the most sagas is killed, and the survivors race for a takeover. Otherwise that
+	// replica closes gracefully, and the survivors race for its released sagas.
 	crash bool
-	// successorDelay is how long its slot stays empty.
+	// successorDelay is how long the slot of the leaving replica stays empty.
 	successorDelay time.Duration
-	// winnerFault hits the first survivor that obtains one of its sagas. It may be nil.
+	// winnerFault hits the first survivor that obtains a saga of the leaving replica. It may be nil.
 	winnerFault fault
 	// stall is how long the writes of one survivor hang from the start of the hand-over, or zero.
 	stall time.Duration
@@ -36,8 +38,9 @@ type crowdPlan struct {
 
 // drawCrowd draws the settings of a crowded world. The scenarios take turns, so that a small sample has all of them.
 //
-// The longest round trip leaves a sound writer ample time for its heartbeat. The heartbeat is due after a third of the
-// lease (3.3 s). If it then waits for one transaction of 12 statements and needs 12 itself, it takes another 2.9 s.
+// Even the longest round trip leaves a correct log writer enough time for its heartbeat. The heartbeat is due after a
+// third of the lease (3.3 s). If it then waits for one transaction of 12 statements and needs 12 statements itself, it
+// takes another 2.9 s.
 func (w *world) drawCrowd(seed uint64) crowdPlan {
 	c := crowdPlan{
 		roundTrip:      w.between(60*time.Millisecond, 120*time.Millisecond),
@@ -75,7 +78,8 @@ func (w *world) crowdedEpisode(c crowdPlan) {
 	w.runFor(time.Second)
 	w.runUntil(time.Minute, func() bool { return w.restless() == "" })
 
-	// The replicas began their polls together. Wait a random time, so that the hand-over meets any phase of the polls.
+	// The replicas began their polls together. Wait for a random time, so that the hand-over can fall at any point
+	// between two polls.
 	w.runFor(w.between(0, 5*time.Second))
 	w.slowDownLog(c.roundTrip)
 	w.handOver(c, w.replicas[busiest.slot])
@@ -100,7 +104,7 @@ func (w *world) slowDownLog(roundTrip time.Duration) {
 	w.roundTrip = roundTrip
 }
 
-// burst starts the crowd within 50 ms, nearly all of it on one replica. Each replica also gets one ordinary saga.
+// burst starts all sagas of the crowd within 50 ms on the replica busiest. Each replica also gets one ordinary saga.
 func (w *world) burst(c crowdPlan, busiest *process) {
 	startSoon := func(p *process, o *order) {
 		w.after(w.between(0, 50*time.Millisecond), func() { w.startOn(p, o, 4) })

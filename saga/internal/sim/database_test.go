@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// database is SQLite in memory. One connection serves all processes, because a transaction runs within one turn.
+// database is an in-memory SQLite database. One connection serves all processes, because a transaction runs within one
+// turn of the scheduler.
 type database struct {
 	conn       driver.Conn
 	statements map[string]driver.Stmt
@@ -104,14 +105,16 @@ type connector struct{ p *process }
 func (c connector) Connect(context.Context) (driver.Conn, error) { return &connection{p: c.p}, nil }
 func (c connector) Driver() driver.Driver                        { return nil }
 
-// connection injects the faults of the log. A statement outside of a transaction, or a whole transaction, takes a turn.
-// On a slow log, the answer then comes after one round trip for each statement.
+// connection is a process's connection to the log, and injects the log's faults. A statement outside of a transaction
+// takes one turn of the scheduler, and so does a whole transaction. On a slow log, the response is then delayed by one
+// round trip for each statement.
 type connection struct {
 	p             *process
 	inTransaction bool
-	// wrote: the transaction has changed more than a lease.
+	// wrote is set if the current transaction has written anything other than a lease.
 	wrote bool
-	// roundTrips counts the statements since the last turn, and writes all those that have changed more than a lease.
+	// roundTrips counts the statements since the last turn. writes counts all statements of this connection that have
+	// written anything other than a lease.
 	roundTrips, writes int
 }
 
@@ -154,9 +157,10 @@ func (c *connection) countWrite() {
 	}
 }
 
-// reach takes a request to the database.
+// reachDatabase simulates the way of a request to the database. It waits for the turn, and waits or fails during a
+// stall or an outage.
 func (c *connection) reach(ctx context.Context, name func() string) error {
-	if err := ctx.Err(); err != nil { // without a turn, as a select may have come here by chance
+	if err := ctx.Err(); err != nil { // Fail without taking a turn, because a select may have chosen this call at random.
 		return err
 	}
 	p := c.p
@@ -180,7 +184,8 @@ func (c *connection) reach(ctx context.Context, name func() string) error {
 	return errDead
 }
 
-// answer takes a result back. Most answers arrive within their turn, which is cheaper.
+// deliverResponse simulates the way of a response back to the process, on which it may be lost. Most responses arrive
+// within the turn of their request, which is cheaper to simulate.
 func (c *connection) answer(ctx context.Context, name func() string) error {
 	p, w := c.p, c.p.world
 	lost := w.faulty(w.plan.lostAnswers)
@@ -228,7 +233,8 @@ func (c *connection) commit(ctx context.Context, name func() string) error {
 	return c.answer(ctx, name)
 }
 
-// breakAtCommit ends a transaction in either way, and does not tell which.
+// breakAtCommit simulates a connection that breaks during a commit. The transaction commits or rolls back at random,
+// and the caller gets the same error in both cases.
 func (c *connection) breakAtCommit() error {
 	p, w := c.p, c.p.world
 	end := pick(w.scheduler, "COMMIT", "ROLLBACK")
@@ -239,7 +245,8 @@ func (c *connection) breakAtCommit() error {
 	return errors.Join(errReset, err)
 }
 
-// describe sorts the arguments, as some lists are in the order of a map.
+// describeArgs formats the arguments of a statement. It sorts them, because some argument lists come in the random
+// order of a map.
 func describe(args []driver.NamedValue) string {
 	var all []string
 	for _, a := range args {
@@ -271,7 +278,7 @@ func (c *connection) Close() (err error) {
 }
 
 type statement struct {
-	driver.Stmt // the methods without a context, which database/sql does not call
+	driver.Stmt // This supplies the methods without a context, which database/sql does not call.
 	c           *connection
 	text        string
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// fault strikes a replica, or what it depends on.
+// fault injects a failure into a replica, or into the log or the coordinator that the replica depends on.
 type fault func(w *world, p *process)
 
 var faults = []fault{
@@ -14,10 +14,12 @@ var faults = []fault{
 	(*world).freeze, (*world).deploy, (*world).cutCoordinator,
 }
 
-// faulty reports whether a fault of this probability happens now.
+// faultHappens decides at random whether a fault with the probability p happens now. It returns false once the faults
+// have stopped.
 func (w *world) faulty(p float64) bool { return !w.calm && w.chance(p) }
 
-// strike injects a fault now, or sets it as a trap for a moment that matters: just after a write or a call.
+// injectFault injects a random fault now, or keeps it as a trap that is sprung at a critical moment: just after a write
+// or a call.
 func (w *world) strike() {
 	f := pick(w.scheduler, w.plan.faults...)
 	if w.chance(0.6) {
@@ -34,7 +36,7 @@ func (w *world) springTrap(p *process) {
 	}
 }
 
-// lasting schedules the end of a fault, which comes at the latest when all faults stop.
+// scheduleRepair calls end after a random time, or when all faults stop if that is earlier.
 func (w *world) lasting(end func()) {
 	w.repairAfter(pick(w.scheduler, w.between(time.Second/10, 5*time.Second), w.between(5*time.Second, 25*time.Second), w.between(25*time.Second, 50*time.Second)), end)
 }
@@ -52,7 +54,8 @@ func (w *world) repairAfter(d time.Duration, end func()) {
 	w.after(d, once)
 }
 
-// nextNode names the successor of p: as in a StatefulSet, or as in a Deployment.
+// nextNode chooses the node name of p's successor. It is the same name, as in a Kubernetes StatefulSet, or a new name,
+// as in a Deployment.
 func (w *world) nextNode(p *process) string {
 	return pick(w.scheduler, p.node, fmt.Sprintf("%c%d", 'a'+p.slot, len(w.processes)))
 }
@@ -64,7 +67,8 @@ func (w *world) killReplica(p *process) {
 	w.lasting(func() { w.restart(p, w.nextNode(p), "") })
 }
 
-// freeze holds all that a process does outside itself. Sometimes it is replaced meanwhile, and lives on for a moment.
+// freeze suspends all of a process's interactions with the rest of the world. Sometimes a successor replaces the frozen
+// process, which then lives on briefly after it thaws.
 func (w *world) freeze(p *process) {
 	if p.frozen {
 		return
@@ -103,7 +107,7 @@ func (w *world) replace(p *process, lacks string) {
 	w.startSuccessor(p, w.nextNode(p), lacks, w.between(0, 2*time.Second))
 }
 
-// beginClose makes p close its engine, which gets the time grace to finish and release its sagas.
+// beginClose makes p close its engine. grace is the time that the engine gets to finish and release its sagas.
 func (w *world) beginClose(p *process, grace time.Duration) {
 	w.note(p, "closes within %v", grace)
 	w.saw("a deploy")
@@ -118,7 +122,7 @@ func (w *world) beginClose(p *process, grace time.Duration) {
 func (w *world) startSuccessor(p *process, node, lacks string, delay time.Duration) {
 	var start func()
 	start = func() {
-		if node == p.node && !p.dead() { // two processes must not share a name
+		if node == p.node && !p.dead() { // Two processes must not share a node name.
 			w.afterLive(time.Second, start)
 			return
 		}
@@ -127,7 +131,7 @@ func (w *world) startSuccessor(p *process, node, lacks string, delay time.Durati
 	w.after(delay, start)
 }
 
-// completeBuild replaces a replica that lacks code.
+// completeBuild replaces the replica in a slot with a complete build, if the replica lacks some code.
 func (w *world) completeBuild(slot int) {
 	if p := w.replicas[slot]; p.lacks != "" && p.ready && !p.dead() {
 		w.replace(p, "")
@@ -136,14 +140,14 @@ func (w *world) completeBuild(slot int) {
 
 // outage makes the log or the coordinator unreachable.
 type outage struct {
-	// only is the one process that is cut off, or nil for all.
+	// only is the process that is cut off. If it is nil, the outage affects all processes.
 	only *process
-	// silent: requests hang instead of failing.
+	// silent makes requests hang instead of failing.
 	silent bool
 	over   chan struct{}
 }
 
-// of returns the outage if it affects p.
+// affecting returns the outage if it affects p, and nil otherwise. o may be nil.
 func (o *outage) of(p *process) *outage {
 	if o == nil || o.only != nil && o.only != p {
 		return nil
@@ -194,7 +198,7 @@ func (w *world) cutCoordinator(p *process) {
 	})
 }
 
-// stopFaults repairs everything.
+// stopFaults ends all current faults, and prevents new faults.
 func (w *world) stopFaults() {
 	w.note("world", "the faults stop")
 	w.calm = true
@@ -205,7 +209,7 @@ func (w *world) stopFaults() {
 	}
 }
 
-// anyReplica returns one that serves users, or nil.
+// anyReplica returns a random replica that serves users, or nil if there is none.
 func (w *world) anyReplica() *process {
 	ready := slices.DeleteFunc(slices.Clone(w.replicas[:]), func(p *process) bool { return !p.ready || p.dead() })
 	if len(ready) == 0 {

@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// newHistory returns the coordinator's history. It queues its records until the checks open it, as its writer cannot rest.
+// newHistory returns the coordinator's history. The history only queues its records until the final checks open it,
+// because its writer cannot be suspended during a leap.
 func newHistory() *history.History {
 	return history.New(history.Config{
 		Archive: blocks{}, Node: "tc:8091", Nodes: func() []storage.Node { return nil },
@@ -53,7 +54,8 @@ func (s blocks) Delete(_ context.Context, some []archive.Block) error {
 func (s blocks) Spare(context.Context) (int64, error) { return archive.Unlimited, nil }
 func (s blocks) Close() error                         { return nil }
 
-// primeHistory uses a history outside of any bubble. Its compressor is shared, and makes a channel at its first use.
+// primeHistory uses a history once outside of any synctest bubble. All histories share one compressor, which creates a
+// channel at its first use, and that channel must not belong to a bubble.
 func primeHistory() {
 	h := newHistory()
 	now := time.Now().UnixMilli()

@@ -19,10 +19,10 @@ const (
 	phaseTwoTimeout = time.Minute
 )
 
-// link implements saga.Coordinator in place of package client, whose heartbeats cannot rest and whose jitter has no seed.
-// It sends the same messages, and retries within the same time-outs.
+// link implements saga.Coordinator in place of package client, whose heartbeats cannot be suspended and whose jitter
+// cannot be seeded. It sends the same messages as the client, and retries within the same timeouts.
 type link struct {
-	rm.Coordinator // what sagas do not use
+	rm.Coordinator // This supplies the methods that sagas do not use.
 	p              *process
 }
 
@@ -83,7 +83,8 @@ func (l link) ReportBranch(ctx context.Context, r rm.Report) error {
 	return err
 }
 
-// call returns a successful answer, with the turn.
+// call sends a request to the coordinator, and retries until it gets a response or the timeout expires. After a
+// successful call, the caller has the turn.
 func (l link) call(ctx context.Context, timeout time.Duration, request protocol.Message, head ext.Head) (protocol.Message, error) {
 	p, w := l.p, l.p.world
 	ctx, cancel := context.WithTimeout(ctx, timeout)

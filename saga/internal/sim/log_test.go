@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// triggers show the checks what each transaction has committed, without the help of the code under test.
+// triggers copy the changes of each committed transaction to the table changes. The checks read them there, without
+// relying on the code under test.
 const triggers = `
 CREATE TABLE changes (kind, instance, a, b, c, d, e, f, g);
 CREATE TRIGGER instance_inserted AFTER INSERT ON seata_state_machine_inst BEGIN INSERT INTO changes VALUES
@@ -32,15 +33,17 @@ CREATE TRIGGER owner_deleted AFTER DELETE ON qiao_saga_owner BEGIN INSERT INTO c
 // maxRows is how many rows one step, or one compensation, may have.
 const maxRows = 10
 
-// instance is a saga or a nested one, as the log has it.
+// instance is the state that the log holds for a top-level or nested saga.
 type instance struct {
 	order *order
-	// name is for the transcript, where the random id would differ from run to run.
+	// name identifies the instance in the transcript. The id cannot be used there, because it is random and differs
+	// from run to run.
 	name                 string
 	status, compensation machine.Status
 	live                 bool
 	rows                 []*row
-	// runner is the process that started or restarted it last. That was at the time resumed, which the log has as restarted.
+	// runner is the process that last started or restarted the instance, and resumed is the time at which it did.
+	// restarted is the column gmt_updated, which changes at each restart.
 	runner    *process
 	resumed   time.Time
 	restarted string
@@ -50,9 +53,9 @@ type row struct {
 	id, name string
 	kind     history.Kind
 	status   machine.Status
-	// undoes and repeats are the ids of other rows.
+	// undoes is the id of the row that this row compensates, and repeats is the id of the row that it retries.
 	undoes, repeats string
-	// due is the end of a timer or a wait.
+	// due is the time at which a timer fires or a wait times out.
 	due    time.Time
 	nested *instance
 }
@@ -90,10 +93,11 @@ func (r *row) isStep() bool {
 	return r.undoes == "" && (r.kind == history.Step || r.kind == history.Child)
 }
 
-// readChanges follows and checks what a transaction of p has committed.
+// readChanges applies the changes that a transaction of p has committed to the world's copy of the log, and checks
+// them.
 func (w *world) readChanges(p *process) {
-	// The end of a wait comes first, because it explains why the instance gives up. A running instance follows, because its
-	// state explains the other rows of the same transaction.
+	// Process the ends of waits first, because they explain why an instance gives up. Process running instances next,
+	// because their state explains the other rows of the same transaction.
 	changes, err := w.db.run("SELECT * FROM changes ORDER BY kind = 'row' AND c = 'SignalWait' AND d <> 'RU' DESC, "+
 		"kind = 'instance' AND e = 1 DESC, rowid", nil)
 	if err == nil {
@@ -176,7 +180,7 @@ func (w *world) instanceChanged(p *process, i *instance, status, compensation ma
 	o := i.order
 	gaveUp := i.undone() || !i.live && i.compensation != ""
 	if i == o.root && o.script == nil && gaveUp && live && status == machine.Running && o.forwards > 0 {
-		// An application may call Forward on a state machine that has failed, or whose compensation has.
+		// An application may call Forward on a state machine that has failed, or whose compensation has failed.
 		o.forwards--
 		o.reopened = o.reopened || i.undone()
 		o.reversals++
@@ -218,7 +222,8 @@ func (w *world) ownerChanged(p *process, id, node string) {
 	}
 }
 
-// ownerDeleted follows the deletion of a row of qiao_saga_owner. It ignores notices, whose keys are not ids of instances.
+// ownerDeleted records the deletion of a row of qiao_saga_owner. It ignores notices, whose keys are not ids of
+// instances.
 func (w *world) ownerDeleted(id string) {
 	if i := w.instances[id]; i != nil && i == i.order.root {
 		i.order.hasOwnerRow = false
@@ -269,7 +274,7 @@ func (w *world) waitEnded(o *order, r *row) {
 }
 
 func (w *world) checkRowCount(i *instance, r *row) {
-	if r.kind == history.Timer { // which all have one name
+	if r.kind == history.Timer { // All timers have the same name, so their rows cannot be counted by name.
 		return
 	}
 	n := 0
@@ -283,19 +288,19 @@ func (w *world) checkRowCount(i *instance, r *row) {
 	}
 }
 
-// checkOwner fails if a process has logged a step of a saga that is another one's.
+// checkOwner fails if a process has logged a step of a saga that another process runs or owns.
 func (w *world) checkOwner(p *process, i *instance) {
 	if o := i.order; i.runner != p || i == o.root && o.owner != p.node {
 		w.fail("fencing", "%v logs a step of %s, which %v has restarted and %s owns", p, i.name, i.runner, o.owner)
 	}
 }
 
-// checkCause fails unless something entitles the saga to give up.
+// checkCause fails unless the saga has a reason to give up: a failure, a request to undo it, or its deadline.
 func (w *world) checkCause(o *order) {
 	early := time.Until(o.deadline)
 	switch {
 	case o.failed || o.askedToUndo:
-	case early > time.Millisecond: // to which the log rounds
+	case early > time.Millisecond: // The log rounds times to milliseconds.
 		w.fail("undone early", "%s gives up without a cause, %v before its deadline", o.key, early)
 	case o.timeout > month:
 		w.saw("a saga times out after more than a month")

@@ -44,7 +44,7 @@ func (w *world) abandonedSaga() string {
 	return ""
 }
 
-// driver returns the engine's private driver, because the API does not tell which sagas a process runs.
+// driver returns the engine's private driver, because the public API does not show which sagas a process runs.
 func (p *process) driver() *driver.Driver {
 	for field, value := range reflect.ValueOf(p.engine).Elem().Fields() {
 		if field.Type == reflect.TypeFor[*driver.Driver]() {
@@ -57,7 +57,8 @@ func (p *process) driver() *driver.Driver {
 const (
 	// lease is the sagalog.Config.Lease of all replicas.
 	lease = 10 * time.Second
-	// leaseCheckInterval is far below the half lease for which a takeover waits, so a check sees a lapse before it.
+	// leaseCheckInterval is much shorter than the half lease for which a takeover waits, so a check sees an expired
+	// lease before any takeover.
 	leaseCheckInterval = 250 * time.Millisecond
 	// rejoinLimit is how long after a fault a replica may be without a lease.
 	rejoinLimit = time.Minute
@@ -71,8 +72,9 @@ type leaseWatch struct {
 	excused time.Time
 	// faults is the sum of the process's pauses and logErrors at the last check.
 	faults int
-	// sharedName: a replaced process with the same node name was alive beside this one. If both were thought dead, the
-	// old process may rejoin first. The new one then stays fenced off until it is restarted, as documented.
+	// sharedName is set if a replaced process with the same node name was alive at the same time as this process. If
+	// both were considered dead, the old process may rejoin first. The new process then stays fenced off until it is
+	// restarted, as documented.
 	sharedName bool
 }
 
@@ -89,8 +91,8 @@ func (w *world) watchLeases() {
 	w.after(leaseCheckInterval, w.watchLeases)
 }
 
-// checkLease fails if a replica's lease has expired although no fault has hit the replica since it renewed the lease.
-// A slow log is no excuse.
+// checkLease fails if a replica's lease has expired although no fault has hit the replica since it renewed the lease. A
+// slow log does not count as a fault.
 func (w *world) checkLease(p *process) {
 	watch := &p.leaseWatch
 	now := time.Now()

@@ -12,24 +12,25 @@ const (
 	year  = 365 * day
 )
 
-// plan is a world's settings and its mix of faults. With all faults at once few sagas would get far.
+// plan holds a world's settings and its selection of faults. A world does not use all faults at once, because few sagas
+// would then get far.
 type plan struct {
 	flowTimeouts   []time.Duration
 	machineTimeout time.Duration
 	machines       []stateMachine
 	noBranches     bool
-	// shortTimeouts: the coordinator holds only 24.8 days, as Seata's and earlier releases do.
+	// shortTimeouts limits the coordinator's timeouts to 24.8 days, as in Seata and in earlier releases.
 	shortTimeouts bool
 	// retryMax is the coordinator's longest back-off; zero is the default.
 	retryMax time.Duration
-	// sticky: phase-two requests go to the oldest replica instead of any.
+	// sticky sends phase-two requests to the oldest replica, instead of a random replica.
 	sticky      bool
 	lostAnswers float64
 	faults      []fault
-	// awaitsOwners: after the faults, the world waits until every saga is run by its owner. Other worlds leap to the
+	// awaitsOwners makes the world wait after the faults until every saga is run by its owner. Other worlds leap to the
 	// next timer at once, which may find a saga in the middle of a takeover.
 	awaitsOwners bool
-	// preset2: the engines have preset 2 and a handler for unread signals, and some steps are retried or optional.
+	// preset2 gives the engines preset 2 and a handler for unread signals, and makes some steps retried or optional.
 	preset2 bool
 }
 
@@ -55,7 +56,8 @@ func (w *world) drawPlan(seed uint64) {
 		w.plan.faults = append(w.plan.faults, pick(s, faults...))
 	}
 	if isCrowded(seed) {
-		// Frequent long latencies would add to the slow log, and frequent lost answers would excuse every lapsed lease.
+		// Frequent long latencies would make the slow log even slower, and frequent lost responses would excuse every
+		// expired lease.
 		s.slowness = min(s.slowness, 0.01)
 		w.plan.lostAnswers = min(w.plan.lostAnswers, 0.005)
 	}
@@ -64,51 +66,54 @@ func (w *world) drawPlan(seed uint64) {
 		p.flowTimeouts, p.machineTimeout, p.shortTimeouts, p.noBranches, p.retryMax, p.sticky, p.lostAnswers)
 }
 
-// order is a saga: what it is to do, and what the world has seen of it.
+// order describes one saga: the work that it must do, and the events that the world has observed for it.
 type order struct {
 	key string
-	// kind names a flow or a machine. A machine has no script.
+	// kind is the name of a flow or of a state machine. For a state machine, script is nil.
 	kind    string
 	script  *script
 	timeout time.Duration
-	// steps are those of a success.
+	// steps lists the steps that the saga performs if it succeeds.
 	steps []string
-	// optional are those of the steps that may fail in a success. They must then be undone.
+	// optional lists the steps that may fail although the saga succeeds. A failed optional step must be undone.
 	optional []string
 	signals  []*signal
-	// The probabilities of faults in its calls.
+	// These are the probabilities of faults in the saga's calls.
 	stepFailures, undoFailures, slowCalls float64
 
-	// id, root, owner and deadline are set once it is in the log.
+	// id, root, owner and deadline are set once the saga is in the log.
 	id       string
 	root     *instance
 	owner    string
 	deadline time.Time
 	books    []*entry
-	// hasOwnerRow is whether qiao_saga_owner has its row now. owner keeps the last node after the row is deleted.
+	// hasOwnerRow is set while the saga has a row in qiao_saga_owner. owner keeps the last node after that row is
+	// deleted.
 	hasOwnerRow bool
 
-	// failed: a step has failed, or a wait has timed out.
+	// failed is set if a step has failed, or a wait has timed out.
 	failed bool
-	// askedToUndo: somebody has tried a rollback or Compensate. compensated: it was Compensate.
+	// askedToUndo is set if a user has requested a rollback or called Compensate. compensated is set only for
+	// Compensate.
 	askedToUndo, compensated bool
-	// rolledBack: the coordinator has accepted an operator's rollback.
+	// rolledBack is set if the coordinator has accepted an operator's rollback.
 	rolledBack bool
-	// accepted: a replica has accepted a request to undo it.
+	// accepted is set if a replica has accepted a request to undo the saga.
 	accepted bool
-	// forwards counts the calls of Forward that may still take effect, and reversals those that have ended a rollback.
+	// forwards counts the calls of Forward that may still take effect. reversals counts the calls of Forward that have
+	// ended a rollback.
 	forwards, reversals int
-	// reopened: Forward has continued it after an end that ends its transaction, too.
+	// reopened is set if Forward has continued the saga after an end that also ended its global transaction.
 	reopened     bool
 	hasSucceeded bool
 }
 
 type signal struct {
 	name string
-	// withheld: it is never sent.
+	// withheld is set if the signal is never sent.
 	withheld     bool
 	acknowledged time.Time
-	// handled: OnUnreadSignal has succeeded for it.
+	// handled is set once OnUnreadSignal has succeeded for the signal.
 	handled bool
 }
 
@@ -155,7 +160,8 @@ func (o *order) newStep() action {
 	return action{Step: name}
 }
 
-// drawActions draws a part of a script. Signals reach only the outermost saga.
+// drawActions draws n random actions for a script. Only the outermost saga waits for signals, because signals do not
+// reach nested sagas.
 func (w *world) drawActions(o *order, n, depth int, outermost bool) (actions []action) {
 	for range n {
 		var a action
@@ -185,7 +191,7 @@ func (w *world) drawActions(o *order, n, depth int, outermost bool) (actions []a
 	return actions
 }
 
-// drawWait returns seconds, or a good part of the saga's time-out.
+// drawWait returns a random duration for a timer or wait: either some seconds, or a large part of the saga's timeout.
 func (w *world) drawWait(o *order) time.Duration {
 	most := pick(w.scheduler, 20*time.Second, min(o.timeout*2/3, 2*month))
 	return w.between(most/20, most).Round(time.Millisecond)

@@ -16,15 +16,15 @@ import (
 
 var errDead = errors.New("the process is dead")
 
-// process is one life of a replica.
+// process is one run of a replica, from its start until it exits or is killed.
 type process struct {
 	world *world
-	// slot is the replica's number, node its name in the log, and name that of this life.
+	// slot is the replica's number, and node is its name in the log. name identifies this process in the transcript.
 	slot       int
 	node, name string
-	// lacks is a kind of saga whose code this build does not have.
+	// missingCode names a kind of saga whose code this build does not have, or is empty.
 	lacks string
-	// life ends with the process. What its goroutines do afterwards has no effect.
+	// life is cancelled when the process dies. After that, the actions of its goroutines have no effect.
 	life context.Context
 	kill context.CancelFunc
 
@@ -32,20 +32,20 @@ type process struct {
 	engine    *saga.Engine
 	resources *rm.Manager
 	flows     map[string]*saga.Flow[script, int]
-	// connected: it gets phase-two requests. ready: it serves its users.
+	// connected is set if the process receives phase-two requests. ready is set if it serves its users.
 	connected, ready bool
-	// replaced: another process has been started under its name while it was frozen.
+	// replaced is set if another process was started under the same node name while this process was frozen.
 	replaced bool
 	closing  chan time.Duration
 
 	frozen bool
-	// held are the turns that wait for the end of a freeze or a leap.
+	// heldTurns holds the turns that wait for the end of a freeze or a leap.
 	held []func()
-	// pauses and logErrors count its freezes and leaps, and the faults of the log that it has met.
+	// pauses counts the process's freezes and leaps. logErrors counts the faults of the log that have hit it.
 	pauses, logErrors int
 	leaseWatch        leaseWatch
 
-	// busiestWriter is its connection with the most writes, and stall is set while a connection hangs.
+	// busiestWriter is the process's connection with the most writes. stall is set while a connection hangs.
 	busiestWriter *connection
 	stall         *stall
 }
@@ -76,7 +76,8 @@ func (p *process) turn(name func() string) bool {
 	return !p.dead()
 }
 
-// holdPoll stops a poll during a leap, even one that has nothing to read. The interval tells apart those that wake together.
+// holdPoll suspends a polling loop during a leap, even if the loop has nothing to read. The interval distinguishes
+// loops that wake up at the same instant.
 func (p *process) holdPoll(interval time.Duration) {
 	if p.world.leaping.Load() {
 		p.turn(named("poll " + interval.String()))
@@ -93,7 +94,7 @@ func (p *process) resume() {
 	p.held = nil
 }
 
-// await gives up the turn until something has happened, ctx has ended or the process has died.
+// await gives up the turn until the channel happened is closed, ctx has ended or the process has died.
 func (p *process) await(ctx context.Context, happened <-chan struct{}) {
 	select {
 	case <-happened:
@@ -102,7 +103,7 @@ func (p *process) await(ctx context.Context, happened <-chan struct{}) {
 	}
 }
 
-// sleep is await for a time.
+// sleep is like await, but waits for the duration d.
 func (p *process) sleep(ctx context.Context, d time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -127,7 +128,7 @@ func (w *world) spawn(slot int, node, lacks string) *process {
 	return p
 }
 
-// main is the application. If it cannot start it exits, and is started again.
+// main runs the application. If the application cannot start, the process exits, and a new process is started.
 func (p *process) main() {
 	w := p.world
 	db := sql.OpenDB(connector{p})
@@ -154,7 +155,8 @@ func (p *process) serve(db *sql.DB) error {
 	cfg := saga.Config{Store: store, Coordinator: link{p: p}, Logger: p.logger, Timeout: w.plan.machineTimeout, NoBranches: w.plan.noBranches}
 	if w.plan.preset2 {
 		cfg.Preset = 2
-		// If a replica dies while it undoes a step in doubt, the next attempt waits this long. It must fit into the patience.
+		// If a replica dies while it undoes a step in doubt, the next attempt waits this long. That wait must fit into
+		// settleTimeout.
 		cfg.InvokeTimeout = time.Minute
 	}
 	p.engine, err = saga.Open(ctx, cfg)
@@ -165,14 +167,14 @@ func (p *process) serve(db *sql.DB) error {
 	defer func() {
 		closing, cancel := context.WithTimeout(ctx, grace)
 		defer cancel()
-		_ = p.engine.Close(closing) // an error says only that sagas were running
+		_ = p.engine.Close(closing) // An error only means that sagas were still running.
 	}()
 	if err := p.install(ctx); err != nil {
 		return err
 	}
 	recovering, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_, _ = p.engine.Recover(recovering) // what it could not resume, it has to try again by itself
+	_, _ = p.engine.Recover(recovering) // The engine must retry by itself any saga that it could not resume.
 	if !p.turn(named("ready")) {
 		return errDead
 	}
@@ -184,7 +186,7 @@ func (p *process) serve(db *sql.DB) error {
 	return nil
 }
 
-// restart starts the successor of a process, unless it has one.
+// restart starts the successor of a process, unless the process already has a successor.
 func (w *world) restart(p *process, node, lacks string) {
 	if w.replicas[p.slot] != p {
 		return
@@ -195,7 +197,7 @@ func (w *world) restart(p *process, node, lacks string) {
 	w.spawn(p.slot, node, lacks)
 }
 
-// brief is an error without the ids in its text.
+// errorText describes an error for the transcript, without the random ids that its message may contain.
 func brief(err error) string {
 	if err == nil {
 		return "ok"

@@ -1,4 +1,4 @@
-// The race detector shuffles goroutines.
+// The race detector randomizes the order of goroutines, so a seed would not repeat.
 //go:build !race
 
 package sim
@@ -15,7 +15,7 @@ func TestASeedRepeats(t *testing.T) {
 		if slices.Equal(a, b) {
 			continue
 		}
-		// On a busy machine the runtime may have preempted a goroutine in one of them.
+		// On a busy machine, the runtime may have preempted a goroutine in one of the two runs.
 		if c := run(t, seed).trace(); slices.Equal(c, a) || slices.Equal(c, b) {
 			continue
 		}

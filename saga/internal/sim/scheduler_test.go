@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// scheduler runs events one at a time in virtual time, each when all goroutines of the bubble are blocked. Whoever an
-// event runs or wakes has the turn, and may use the random source and the world until it blocks again.
+// scheduler runs events one at a time in virtual time. It starts an event only when all goroutines of the bubble are
+// blocked. The code that an event runs, or the goroutine that it wakes, then "has the turn": it may use the random
+// source and the world until it blocks again.
 type scheduler struct {
 	*rand.Rand
 	events eventQueue
@@ -33,7 +34,7 @@ type event struct {
 
 // posted is an event from a goroutine that does not have the turn.
 type posted struct {
-	// name orders the events that are posted at one instant, as the runtime's order is arbitrary.
+	// name is used to sort the events that are posted at the same instant, because the runtime's order is arbitrary.
 	name func() string
 	run  func()
 }
@@ -42,7 +43,7 @@ func newScheduler(seed uint64) *scheduler {
 	return &scheduler{Rand: rand.New(rand.NewPCG(seed, 64)), arrived: make(chan struct{}, 1)}
 }
 
-// after schedules an event. The caller has the turn.
+// after schedules an event to run after d. The caller must have the turn.
 func (s *scheduler) after(d time.Duration, run func()) {
 	s.count++
 	heap.Push(&s.events, event{time.Now().Add(d), s.count, run})
@@ -59,7 +60,8 @@ func (s *scheduler) post(name func() string, run func()) {
 	}
 }
 
-// latency is random to the nanosecond, so that no two events, nor the timers that they start, share an instant.
+// latency returns a random delay. It has a resolution of nanoseconds, so that no two events, or timers that they start,
+// fall on the same instant.
 func (s *scheduler) latency() time.Duration {
 	if s.chance(s.slowness) {
 		return s.between(time.Millisecond, 300*time.Millisecond)
@@ -94,7 +96,7 @@ func (s *scheduler) runFor(d time.Duration) {
 	}
 }
 
-// runUntil lets time pass until done holds, and reports whether it did within the limit.
+// runUntil lets time pass until done returns true, and reports whether that happened within the limit.
 func (s *scheduler) runUntil(limit time.Duration, done func() bool) bool {
 	for end := time.Now().Add(limit); !done(); s.runFor(250 * time.Millisecond) {
 		if s.halted || time.Now().After(end) {

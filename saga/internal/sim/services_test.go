@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// entry is what a service knows of an idempotency key.
+// serviceRecord is a service's record of one idempotency key: whether its step was done, and whether it was undone.
 type entry struct {
 	key, step    string
 	done, undone bool
@@ -30,7 +30,7 @@ func (o *order) entry(key, step string) *entry {
 	return o.books[n]
 }
 
-// do is every step. It is idempotent, and does nothing after its compensation.
+// do implements every step. It is idempotent, and does nothing once the step has been compensated.
 func (p *process) do(ctx context.Context, key, step string) error {
 	w := p.world
 	call, _ := saga.FromContext(ctx)
@@ -57,7 +57,7 @@ func (p *process) do(ctx context.Context, key, step string) error {
 	})
 }
 
-// undo is every compensation.
+// undo implements every compensation.
 func (p *process) undo(ctx context.Context, key, step string) error {
 	w := p.world
 	call, _ := saga.FromContext(ctx)
@@ -71,7 +71,7 @@ func (p *process) undo(ctx context.Context, key, step string) error {
 	})
 }
 
-// handleUnread is the OnUnreadSignal of every flow.
+// handleUnread is the OnUnreadSignal handler of every flow.
 func (p *process) handleUnread(ctx context.Context, s saga.UnreadSignal) error {
 	w := p.world
 	return p.callService(ctx, s.BusinessKey, "handle "+s.Name, func(o *order) error {
@@ -84,7 +84,8 @@ func (p *process) handleUnread(ctx context.Context, s saga.UnreadSignal) error {
 	})
 }
 
-// callService takes a call to a service, and its answer back. A caller that gives up does not learn what was done.
+// callService simulates a call of a service, and the delay of its response. A caller that gives up meanwhile does not
+// learn whether the service has done its work.
 func (p *process) callService(ctx context.Context, key, what string, serve func(*order) error) error {
 	w, name := p.world, named("call "+key+what)
 	if !p.turn(name) {

@@ -26,7 +26,8 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	// Goroutines that wake each other then run in the same order every time, unless a collection interrupts them.
+	// With these settings, goroutines that wake each other run in the same order every time, unless a garbage
+	// collection interrupts them.
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(-1)
 	debug.SetMemoryLimit(1 << 30)
@@ -51,7 +52,8 @@ func run(t *testing.T, seed uint64) (result *transcript) {
 	return result
 }
 
-// situations have to occur in a sample of sampleSize seeds, or the invariants would hold for lack of trouble.
+// situations lists the events that must occur in a sample of sampleSize seeds. Otherwise the invariants might hold only
+// because nothing difficult has happened.
 var situations = []string{
 	"a kill", "a freeze", "a deploy", "an outage of the log", "an outage of the coordinator", "a signal is delivered", "a timer fires",
 	"a saga changes its node", "a running saga's rollback is accepted", "a saga times out after more than a month",
@@ -105,20 +107,21 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-// These worlds have orders of events that are too rare for the sample, as long as the simulator draws them the same way.
+// These worlds contain sequences of events that are too rare for the sample. The seeds reproduce them only as long as
+// the simulator draws its random numbers in the same way.
 func TestRareWorlds(t *testing.T) {
 	for _, seed := range []uint64{
-		584,  // a compensation after a success runs into the engine's time-out
-		8333, // two replicas retry the undo of a step in doubt at once
-		1033, // the notice of an earlier end meets the coordinator's retries
-		2428, // a compensation after a success fails later than the time-out
-		9356, // a rollback arrives while a commit restarts the saga
+		584,  // A compensation after a success runs into the engine's timeout.
+		8333, // Two replicas retry the undo of a step in doubt at once.
+		1033, // The notice of an earlier end is handled while the coordinator retries.
+		2428, // A compensation after a success fails after the saga's timeout.
+		9356, // A rollback arrives while a commit restarts the saga.
 	} {
 		requireNoViolation(t, seed, run(t, seed))
 	}
 }
 
-// Each of these crowded worlds has found a fault in the hand-over of sagas.
+// Each of these crowded worlds has found a bug in the hand-over of sagas.
 func TestCrowdedWorlds(t *testing.T) {
 	for _, world := range []struct {
 		name string

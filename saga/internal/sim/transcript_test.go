@@ -11,21 +11,22 @@ import (
 	"time"
 )
 
-// transcript is what has happened in a world. It may be used concurrently.
+// transcript records the events of a world. It is safe for concurrent use.
 type transcript struct {
 	mu    sync.Mutex
 	began time.Time
 	lines []line
-	// seen counts situations, to show that the worlds are not idle.
+	// seen counts how often each situation has occurred, to show that the worlds exercise the engine.
 	seen map[string]int
-	// invariant is the first that was violated, and violation says how.
+	// invariant names the first invariant that was violated, and violation describes how.
 	invariant, violation string
 }
 
 type line struct {
 	at        time.Duration
 	who, text string
-	// logged: it is from a replica's logger. Such lines have random ids, and any order within an instant.
+	// logged is set if the line comes from a replica's logger. These lines contain random ids, and their order within
+	// an instant is arbitrary.
 	logged bool
 }
 
@@ -46,7 +47,7 @@ func (t *transcript) add(l line) {
 
 func (t *transcript) saw(situation string) { t.seen[situation]++ }
 
-// violate ends the transcript.
+// violate records the violation of an invariant, which ends the transcript.
 func (t *transcript) violate(invariant, how string) {
 	t.note("VIOLATION", "%s: %s", invariant, how)
 	t.mu.Lock()
@@ -59,7 +60,7 @@ func (t *transcript) violate(invariant, how string) {
 
 func (t *transcript) length() time.Duration { return t.lines[len(t.lines)-1].at }
 
-// trace is the part of the transcript that a seed determines.
+// trace returns the lines of the transcript that the seed determines, which excludes the lines from loggers.
 func (t *transcript) trace() []line {
 	return slices.DeleteFunc(slices.Clone(t.lines), func(l line) bool { return l.logged })
 }
@@ -78,7 +79,8 @@ func span(d time.Duration) string {
 
 var randomID = regexp.MustCompile(`[0-9a-f]{18,}`)
 
-// maxRepeats is how often in a minute a process may log one message about one saga, or about none.
+// maxRepeats is how often in a minute a process may log the same message about the same saga. It also applies to a
+// message that names no saga.
 const maxRepeats = 10
 
 // logLines is the slog.Handler of a process, at the default level.

@@ -15,12 +15,13 @@ import (
 // lateReturn is how long after the end of its context a call may return. It allows for the simulator's latencies.
 const lateReturn = 2 * time.Second
 
-// request calls the engine of any replica. then gets the turn and the call's error, unless the process dies first.
+// request calls the engine of a random replica, as a user would. Afterwards it calls then, with the turn and the call's
+// error. The error is errDead if the process has died first.
 func (w *world) request(o *order, what string, call func(context.Context, *process) error, then func(error)) {
 	w.requestOn(w.anyReplica(), o, what, call, then)
 }
 
-// requestOn is request for a given replica. p is nil if no replica serves users.
+// requestOn is like request, but calls the given replica. p is nil if no replica serves users.
 func (w *world) requestOn(p *process, o *order, what string, call func(context.Context, *process) error, then func(error)) {
 	if p == nil {
 		then(errNobody)
@@ -43,7 +44,7 @@ func (w *world) requestOn(p *process, o *order, what string, call func(context.C
 	}()
 }
 
-// timed makes a call that has to return when its context ends.
+// callWithTimeout makes a call, and checks that the call returns soon after its context ends.
 func (p *process) timed(what string, timeout time.Duration, call func(context.Context, *process) error) error {
 	ctx, cancel := context.WithTimeout(p.life, timeout)
 	defer cancel()
@@ -59,14 +60,14 @@ func (p *process) timed(what string, timeout time.Duration, call func(context.Co
 	return err
 }
 
-// start starts a saga, and tries again with its business key.
+// start starts a saga. It may repeat the start with the same business key, up to the given number of attempts.
 func (w *world) start(o *order, attempts int) {
 	if !w.calm {
 		w.startOn(w.anyReplica(), o, attempts)
 	}
 }
 
-// startOn is start with the first attempt on a given replica.
+// startOn is like start, but makes the first attempt on the given replica.
 func (w *world) startOn(p *process, o *order, attempts int) {
 	w.requestOn(p, o, "Start", func(ctx context.Context, p *process) (err error) {
 		options := saga.StartOptions{BusinessKey: o.key}
@@ -105,7 +106,8 @@ func (w *world) send(o *order, s *signal) {
 	})
 }
 
-// operate does what an operator might, mostly to a saga that has not ended.
+// operate performs a random action of an operator: a rollback, Compensate or Forward. It prefers a saga that has not
+// ended.
 func (w *world) operate() {
 	o := pick(w.scheduler, w.orders...)
 	for n := 0; n < 3 && (o.root == nil || w.transaction(o.id).finished); n++ {
@@ -116,7 +118,7 @@ func (w *world) operate() {
 	}
 }
 
-// rollBack is qiao tx rollback.
+// rollBack simulates the command qiao tx rollback.
 func (w *world) rollBack(o *order) {
 	if w.coordinator == nil {
 		return
@@ -150,7 +152,7 @@ func (w *world) forward(o *order) {
 	}, func(error) {})
 }
 
-// accept notes that a saga must not go forward any more.
+// accept records that a request to undo a saga was accepted, so the saga must not go forward any more.
 func (w *world) accept(o *order) {
 	if o.accepted {
 		return
@@ -162,7 +164,8 @@ func (w *world) accept(o *order) {
 	}
 }
 
-// mustAccept is called before p gets a request to roll back. Its result tells afterwards whether p had no excuse to refuse.
+// mustAccept is called before p gets a request to roll back. Call the returned function after the request: it reports
+// whether p had no valid reason to refuse the request.
 func (p *process) mustAccept(i *instance) func() bool {
 	if i == nil || !p.ready || p.stall != nil || p.takenOver() {
 		return func() bool { return false }
@@ -176,7 +179,8 @@ func (p *process) mustAccept(i *instance) func() bool {
 	}
 }
 
-// takenOver reports whether another node has considered p dead, and p has not yet rejoined. It can write nothing then.
+// takenOver reports whether another node has considered p dead, and p has not yet rejoined. During that time, p cannot
+// write to the log.
 func (p *process) takenOver() bool {
 	nodes, err := p.world.db.run("SELECT node FROM qiao_saga_node WHERE alive_until = 0", nil)
 	return err == nil && slices.ContainsFunc(nodes.rows, func(row []driver.Value) bool { return row[0] == p.node })

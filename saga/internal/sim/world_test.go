@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
-// world is one run of the simulation. Only who has the turn uses it.
+// world is one run of the simulation. Only the goroutine that has the scheduler's turn may use it.
 type world struct {
 	*scheduler
 	*transcript
@@ -40,7 +40,7 @@ type world struct {
 	roundTrip time.Duration
 	// onTakeover, if set, is called when a process has made itself the owner of another node's saga.
 	onTakeover func(*process)
-	// calm: the faults have stopped.
+	// faultsStopped is set while no faults are injected: during the first start of the replicas, and after stopFaults.
 	calm bool
 
 	leaping   atomic.Bool
@@ -51,7 +51,7 @@ type world struct {
 
 // simulate runs the world of a seed. It must be called in a bubble of synctest.
 func simulate(seed uint64) *transcript {
-	time.Sleep(30 * year) // a bubble begins in 2000, before the epoch of the coordinator's ids
+	time.Sleep(30 * year) // A bubble begins in the year 2000, which is before the epoch of the coordinator's ids.
 	w := &world{scheduler: newScheduler(seed), transcript: newTranscript(), store: memory.New(), history: newHistory(),
 		instances: map[string]*instance{}, transactions: map[string]*transaction{}}
 	var err error
@@ -98,7 +98,7 @@ func (w *world) close() {
 		p.kill()
 	}
 	w.stopCoordinator()
-	time.Sleep(time.Minute) // for the dead to unwind
+	time.Sleep(time.Minute) // Let the goroutines of the killed processes return.
 	for _, p := range w.processes {
 		p.resources.Close()
 	}
@@ -117,7 +117,7 @@ func (w *world) ordinaryEpisodes() {
 	}
 }
 
-// episode is a stretch of live time with new sagas, signals, faults and operators.
+// episode runs the world for some seconds without a leap, with new sagas, signals, faults and actions of operators.
 func (w *world) episode() {
 	length := w.between(5*time.Second, 30*time.Second)
 	soon := func(run func()) { w.after(w.between(0, length), run) }
@@ -144,7 +144,8 @@ func (w *world) episode() {
 	}
 }
 
-// leapAhead leaps by up to some months. Mostly it stops before something is due, so that the next episode surrounds that.
+// leapAhead leaps by up to three months. It usually stops just before the next timer or deadline, so that this falls
+// into the next episode.
 func (w *world) leapAhead() {
 	d := w.between(time.Minute, pick(w.scheduler, time.Hour, 3*month, 3*month))
 	if due := w.nextDue(); !due.IsZero() && w.chance(0.8) {
@@ -178,7 +179,7 @@ func (w *world) leap(d time.Duration) {
 	}
 }
 
-// afterLive is after for an event that must not happen during a leap.
+// afterLive is like after, but postpones the event until the end of the leap if it is due during a leap.
 func (w *world) afterLive(d time.Duration, run func()) {
 	w.after(d, func() {
 		if w.leaping.Load() {
@@ -189,7 +190,7 @@ func (w *world) afterLive(d time.Duration, run func()) {
 	})
 }
 
-// healthy reports whether exactly three complete replicas run.
+// healthy reports whether exactly three processes run, and each is a ready replica with all the code.
 func (w *world) healthy() bool {
 	return !slices.ContainsFunc(w.processes, func(p *process) bool {
 		if w.replicas[p.slot] == p {
@@ -199,13 +200,13 @@ func (w *world) healthy() bool {
 	})
 }
 
-// patience is the live time within which a world without faults has to come to rest. It covers a call of the
-// coordinator that hangs (30 s), a takeover (20 s), and the coordinator's longest back-off (30 s) twice.
+// settleTimeout is the time, not counting leaps, within which a world without faults must come to rest. It covers a
+// call of the coordinator that hangs (30 s), a takeover (20 s), and twice the coordinator's longest backoff (30 s).
 const patience = 2 * time.Minute
 
 // finish sends the outstanding signals, and leaps from one timer or deadline to the next until all sagas have ended.
 func (w *world) finish() {
-	w.runFor(time.Second) // for the writes of starts whose callers have given up
+	w.runFor(time.Second) // Wait for the writes of starts whose callers have given up.
 	recovered := w.runUntil(patience, func() bool {
 		for slot := range w.replicas {
 			w.completeBuild(slot)
@@ -237,8 +238,8 @@ func (w *world) finish() {
 	}
 }
 
-// nudge does what is up to the application: it repeats its signals, and undoes what it has left half done by continuing
-// a saga that the coordinator had seen to its end.
+// actAsApplication does the work that is the application's responsibility. It repeats unacknowledged signals. It also
+// compensates a saga that Forward has left half done after the saga's global transaction had already ended.
 func (w *world) nudge() {
 	if w.requests > 0 {
 		return

@@ -59,11 +59,14 @@ func ClientMiddleware(next client.Endpoint) client.Endpoint {
 			resp = protocol.AcquireResponse()
 			defer protocol.ReleaseResponse(resp)
 		}
+
 		header := headerMap(req.Header.VisitAll)
 		ctx, call := carry.Send(ctx, fmt.Sprintf("%s %s%s", req.Method(), req.Host(), req.Path()), header)
 		if req.Header.IsGet() || req.Header.IsHead() {
 			call.MayBeCached()
 		}
+		// Replace removes the transaction headers of an earlier call from the map, and returns this call's headers.
+		// Apply both changes to the request.
 		pairs := call.Replace(header)
 		for key := range headerMap(req.Header.VisitAll) {
 			if _, kept := header[key]; !kept {
@@ -74,6 +77,7 @@ func ClientMiddleware(next client.Endpoint) client.Endpoint {
 			req.Header.Set(pair[0], pair[1])
 			defer req.Header.Del(pair[0]) // the caller may reuse the request outside of the transaction
 		}
+
 		if err := next(ctx, req, resp); err != nil {
 			return call.Done(err)
 		}
@@ -96,6 +100,7 @@ func takeReceipt(call *carry.Outgoing, resp *protocol.Response) error {
 	return call.Done(nil, header, headerMap(resp.Header.Trailer().VisitAll))
 }
 
+// headerMap copies Hertz headers into a map. visitAll is the VisitAll method of the headers.
 func headerMap(visitAll func(func(key, value []byte))) map[string][]string {
 	header := make(map[string][]string)
 	visitAll(func(key, value []byte) { header[string(key)] = append(header[string(key)], string(value)) })

@@ -55,12 +55,15 @@ func clientMiddleware(next endpoint.Endpoint) endpoint.Endpoint {
 		if err := checkSupported(info.Config()); err != nil && xid.FromContext(ctx) != "" {
 			return fmt.Errorf("%s: %w", name, err)
 		}
+
 		send := sendTTHeader
 		if info.Config().TransportProtocol()&transport.GRPC != 0 {
 			send = sendGRPC
 		}
 		ctx, call := carry.Send(carry.RequireReceipt(ctx), name, nil)
 		header, err := send(ctx, call, func(ctx context.Context) error { return next(ctx, args, result) })
+
+		// A business error or a Thrift exception is a failure too, although Kitex does not return it as err here.
 		failure := err
 		if err == nil {
 			failure = cmp.Or[error](info.Invocation().BizStatusErr(), thriftException(result))
@@ -73,6 +76,7 @@ func clientMiddleware(next endpoint.Endpoint) endpoint.Endpoint {
 	}
 }
 
+// checkSupported returns [ErrUnsupported] unless the call is unary and its transport has headers.
 func checkSupported(config rpcinfo.RPCConfig) error {
 	if config.InteractionMode() != rpcinfo.PingPong {
 		return fmt.Errorf("%w: it is a stream or one-way; use a unary method, or the context of tm.Suspend", ErrUnsupported)
@@ -136,6 +140,7 @@ func sendTTHeader(ctx context.Context, call *carry.Outgoing, invoke func(context
 	return map[string][]string{carry.KeyReceipt: {e.receipt}}, err
 }
 
+// writeRequest copies the headers of the attempt's exchange into the outgoing TTHeader request.
 func writeRequest(ctx context.Context, request remote.Message) (context.Context, error) {
 	if e, ok := ctx.Value(exchangeKey{request.RPCInfo()}).(*exchange); ok {
 		for _, pair := range e.request {
@@ -145,6 +150,7 @@ func writeRequest(ctx context.Context, request remote.Message) (context.Context,
 	return ctx, nil
 }
 
+// readReply copies the receipt of a TTHeader reply into the attempt's exchange.
 func readReply(ctx context.Context, reply remote.Message) (context.Context, error) {
 	if e, ok := ctx.Value(exchangeKey{reply.RPCInfo()}).(*exchange); ok {
 		e.receipt = reply.TransInfo().TransStrInfo()[carry.KeyReceipt]

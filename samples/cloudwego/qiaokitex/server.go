@@ -37,6 +37,7 @@ func (s ServerSuite) Options() []server.Option {
 	}
 }
 
+// receivedKey is the context key of the headers that readRequest has collected.
 type receivedKey struct{}
 
 // readRequest passes the headers of a TTHeader request to the middleware. Kitex does not call it for gRPC.
@@ -48,6 +49,7 @@ func readRequest(ctx context.Context, request remote.Message) (context.Context, 
 	return context.WithValue(ctx, receivedKey{}, received), nil
 }
 
+// middleware runs a handler in its caller's transaction, and adds the receipt to the reply.
 func (s ServerSuite) middleware(next endpoint.Endpoint) endpoint.Endpoint {
 	return func(ctx context.Context, args, result any) error {
 		received, overTTHeader := ctx.Value(receivedKey{}).(*carry.Received)
@@ -59,12 +61,13 @@ func (s ServerSuite) middleware(next endpoint.Endpoint) endpoint.Endpoint {
 		if err != nil {
 			return err
 		}
-		if in == nil {
+		if in == nil { // The handler does not join a transaction.
 			return next(ctx, args, result)
 		}
 		if _, isStream := args.(*streaming.Args); isStream {
 			return fmt.Errorf("%w: it is a stream; if the method is unary, generate its code with a newer kitex", ErrUnsupported)
 		}
+
 		receipt, err := in.Run(ctx, func() error { return next(ctx, args, result) })
 		// Send no receipt after a panic. Kitex turns the panic into an error, and with a receipt a caller that uses
 		// tm.AcceptErrors would commit the handler's unfinished work.

@@ -87,7 +87,7 @@ func main() {
 	log.Fatal(s.serveDubbo(*rpc, *listen, *zookeeper))
 }
 
-// Stock implements the service. next is the URL of the other service that Take calls, or empty.
+// Stock implements the service. nextURL is the URL of the other service that Take calls, or empty.
 type Stock struct {
 	db   *sql.DB
 	next string
@@ -148,6 +148,8 @@ func (s *Stock) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, answer)
 }
 
+// serveDubbo serves the stock over the protocol rpc, "dubbo" or "triple". If zookeeper is not empty, it also registers
+// the service at that address.
 func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -157,6 +159,7 @@ func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 	if err != nil {
 		return err
 	}
+
 	dubbo.Register(dubbo.Config{})
 	speak := protocol.WithDubbo()
 	if rpc == "triple" {
@@ -173,6 +176,7 @@ func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 	if err != nil {
 		return err
 	}
+
 	published := []server.ServiceOption{server.WithInterface(serviceInterface), server.WithFilter(dubbo.ProviderFilters)}
 	if rpc == "triple" {
 		err = srv.Register(s, generated, published...)

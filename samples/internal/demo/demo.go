@@ -60,6 +60,7 @@ func Run(ctx context.Context, out io.Writer, start Start) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	coordinator, err := servertest.NewServer()
 	if err != nil {
 		return err
@@ -72,6 +73,7 @@ func Run(ctx context.Context, out io.Writer, start Start) error {
 		return err
 	}
 	defer env.Close(ctx)
+
 	url, stop, err := start(ctx, env)
 	if err != nil {
 		return err

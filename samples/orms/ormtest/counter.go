@@ -23,6 +23,7 @@ func (s Suite[DB]) debit(t *testing.T, server string) {
 	handle, err := s.Open(d.DB, server)
 	require.NoError(t, err)
 	require.NoError(t, s.Prepare(t.Context(), handle))
+
 	table, column, _ := strings.Cut(s.Counter, ".")
 	sum := func() int {
 		n, err := strconv.Atoi(strings.Trim(d.query(t, "SELECT SUM("+column+") FROM "+table)[0], `"`))
@@ -30,6 +31,8 @@ func (s Suite[DB]) debit(t *testing.T, server string) {
 		return n
 	}
 	before := sum()
+
+	// The outer transaction debits 3 and rolls back. While it is open, the other transaction debits 2 and commits.
 	err = e.Run(t, func(ctx context.Context) error {
 		require.NoError(t, s.Debit(ctx, handle, 3))
 		other, err := e.TM().Begin(t.Context(), tm.Options{})

@@ -14,7 +14,8 @@ import (
 
 var fence = regexp.MustCompile("(?ms)^ *```go\n(.*?)^ *```$")
 
-// withoutIndent makes no difference between a fragment of a page and one in a function.
+// withoutIndent removes the indentation of every line, so that a code fragment in the manual matches the same code
+// inside a function.
 func withoutIndent(text string) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	for i, line := range lines {
@@ -23,7 +24,7 @@ func withoutIndent(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// What docs/orms.md shows stands in a sample, which compiles and runs.
+// Every code fragment in docs/orms.md must occur in a sample, so that the fragment is known to compile and run.
 func TestThePageShowsTheSamples(t *testing.T) {
 	var samples strings.Builder
 	require.NoError(t, filepath.WalkDir("..", func(path string, entry fs.DirEntry, err error) error {

@@ -32,7 +32,7 @@ const (
 	SQLite     = "SQLite"
 )
 
-// patience is the timeout that ends a hanging test.
+// testTimeout is the timeout that ends a hanging test.
 const patience = time.Minute
 
 // Environment holds a running coordinator and a client that is connected to it. Tests create their databases through
@@ -44,7 +44,7 @@ type Environment struct {
 
 	address string
 	client  *client.Client
-	// postgreSQL is the name of the driver for PostgreSQL.
+	// postgreSQLDriver is the name of the driver for PostgreSQL.
 	postgreSQL string
 	// counters is the value for datasource.Config.Counters.
 	counters string
@@ -102,7 +102,11 @@ func (e *Environment) Settled(t *testing.T, databases ...*Database) {
 
 // dialects maps driver names to their SQL dialects.
 var dialects = map[string]schema.Dialect{
-	"mysql": datasource.MySQL, "pgx": datasource.PostgreSQL, "postgres": datasource.PostgreSQL, "pg": datasource.PostgreSQL, "sqlite": datasource.SQLite,
+	"mysql":    datasource.MySQL,
+	"pgx":      datasource.PostgreSQL,
+	"postgres": datasource.PostgreSQL,
+	"pg":       datasource.PostgreSQL,
+	"sqlite":   datasource.SQLite,
 }
 
 // Database is a database that was created for one test. The code under test uses DB. The test inspects the rows through
@@ -149,6 +153,7 @@ func (e *Environment) create(t *testing.T, server string) (driver, dsn string) {
 		settings := url.Values{"_pragma": {"journal_mode(wal)", "foreign_keys(1)", "busy_timeout(10000)", "synchronous(off)"}}
 		return "sqlite", "file:" + filepath.Join(t.TempDir(), "test.db") + "?" + settings.Encode()
 	}
+
 	all := testenv.MySQLServers()
 	i := slices.IndexFunc(all, func(s testenv.MySQLServer) bool { return s.Name == server })
 	require.GreaterOrEqual(t, i, 0, server)

@@ -104,8 +104,9 @@ type subject[DB any] struct {
 	handle DB
 }
 
-// commit runs a call in a global transaction, and checks that its result is want. If the transaction fails, commit
-// repeats the call outside of a global transaction, so that later calls find the same rows as on the plain driver.
+// checkCommit runs a call in a global transaction, and checks that its result is want. If the transaction fails,
+// checkCommit repeats the call outside of a global transaction, so that later calls find the same rows as on the plain
+// driver.
 func (s subject[DB]) commit(t *testing.T, e *Environment, call Call[DB], want string) {
 	t.Helper()
 	err := e.Run(t, func(ctx context.Context) error {

@@ -40,6 +40,7 @@ func run(ctx context.Context, coordinator, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	s := &shop{tm: c.TM(), orders: orderService{orders}, stock: stockService{stock}}
 	if err := s.prepare(ctx); err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
-// The program runs as it stands, and again on the same files.
+// The sample program must run unchanged, and must also run a second time on the same database files.
 func TestTheProgram(t *testing.T) {
 	coordinator := servertest.Start(t)
 	dir := t.TempDir()
@@ -49,7 +49,7 @@ func testShop(t *testing.T, forOrders, forStock string) {
 	assert.Equal(t, int64(80_00), order.Payment.Cents)
 	s.holds(t, 20_00, 9, 8)
 
-	// What cannot be sold or paid leaves no trace in either database.
+	// An order that is sold out or cannot be paid must leave both databases unchanged.
 	var paid, left string
 	remember := func() { paid, left = orders.Rows(t), stock.Rows(t) }
 	remember()
@@ -67,7 +67,7 @@ func testShop(t *testing.T, forOrders, forStock string) {
 	s.holds(t, 100_00, 10, 10)
 }
 
-// holds compares Ann's money and what is in stock.
+// assertTotals checks Ann's balance and the numbers of lamps and chairs in stock.
 func (s *shop) holds(t *testing.T, cents int64, lamps, chairs int) {
 	t.Helper()
 	var account Account
@@ -86,7 +86,7 @@ func handle(t *testing.T, d *ormtest.Database, server string) *gorm.DB {
 	return db
 }
 
-// Customers who buy at the same time get what they pay for.
+// When customers buy at the same time, the goods that they receive must match their payments.
 func TestManyCustomers(t *testing.T) {
 	e := ormtest.New(t)
 	orders := e.Database(t, ormtest.PostgreSQL)
@@ -111,7 +111,8 @@ func TestManyCustomers(t *testing.T) {
 		})
 	}
 	customers.Wait()
-	for _, d := range []*ormtest.Database{orders, stock} { // the coordinator repeats a rollback that fails
+	// Wait for the undo records to disappear, because the coordinator may still be retrying a failed rollback.
+	for _, d := range []*ormtest.Database{orders, stock} {
 		require.Eventually(t, func() bool {
 			var n int
 			return d.DB.QueryRowContext(t.Context(), "SELECT COUNT(*) FROM undo_log").Scan(&n) == nil && n == 0

@@ -11,10 +11,10 @@ import (
 	. "github.com/qiao-tx/qiao/samples/orms/withbun"
 )
 
-// most are the databases of these suites: MySQL reads the same texts as MariaDB.
+// allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
 const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
-// The remaining kinds of calls that bun's guides show.
+// This test covers the kinds of calls in bun's guides that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
 	ormtest.Suite[*bun.DB]{On: most, Open: Open, Prepare: prepare, Calls: documented}.Run(t)
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A message that is put through bun waits for the global transaction, as through database/sql. bun writes the arguments into the statement
-// by itself.
+// A message that is put into the outbox through bun must wait for the global transaction, as it does with database/sql.
+// The difference is that bun interpolates the arguments into the statement itself.
 func TestMessages(t *testing.T) {
 	dsn := testenv.SQLite(t)
 	plain, err := sql.Open("sqlite", dsn)

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/orms/withbun"
 )
 
-// article has columns of PostgreSQL's own types.
+// article has columns with PostgreSQL-specific types.
 type article struct {
 	Title     string         `bun:"type:text,unique"`
 	ID        string         `bun:"type:uuid,pk,nullzero,default:gen_random_uuid()"`

@@ -58,7 +58,7 @@ func prepare(ctx context.Context, db *bun.DB) error {
 	return nil
 }
 
-// affected is the answer of a statement that returns no rows.
+// affected returns the number of affected rows, as the result of a call whose statement returns no rows.
 func affected(r sql.Result, err error) (any, error) {
 	if err != nil {
 		return nil, err

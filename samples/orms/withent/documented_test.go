@@ -14,10 +14,10 @@ import (
 	"github.com/qiao-tx/qiao/samples/orms/withent/entgen/order"
 )
 
-// most are the databases of these suites: MySQL reads the same texts as MariaDB.
+// allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
 const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
-// The remaining kinds of calls that ent's documentation shows.
+// This test covers the kinds of calls in ent's documentation that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
 	ormtest.Suite[*entgen.Client]{On: most, Open: withent.Open, Prepare: prepare, Calls: documented}.Run(t)
 }

@@ -35,8 +35,8 @@ func TestEnt(t *testing.T) {
 
 var old = time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)
 
-// migrating: ent's migrations write package variables without a lock, and a suite prepares
-// several databases at once.
+// migrationMu lets only one migration run at a time. A suite prepares several databases at once, but ent's migrations
+// write package variables without a lock.
 var migrating sync.Mutex
 
 func prepare(ctx context.Context, db *entgen.Client) error {
@@ -88,7 +88,7 @@ var creating = []call{
 	}},
 	{Name: "OnConflict DoNothing", Do: func(ctx context.Context, db *entgen.Client) (any, error) {
 		err := db.Customer.Create().SetName("Nobody").SetEmail("ann@example.com").OnConflictColumns(customer.FieldEmail).DoNothing().Exec(ctx)
-		if errors.Is(err, sql.ErrNoRows) { // as ent says on PostgreSQL and SQLite
+		if errors.Is(err, sql.ErrNoRows) { // on PostgreSQL and SQLite, ent reports the skipped insert with this error
 			err = nil
 		}
 		return nil, err

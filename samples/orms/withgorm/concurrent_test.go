@@ -19,7 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// GORM writes associations as upserts: here with generated keys, and with ascending ones.
+// GORM writes associations as upserts. This test covers both generated keys and ascending keys that the program
+// chooses.
 func TestConcurrentCreatesWithAssociations(t *testing.T) {
 	e := ormtest.New(t)
 	declined := errors.New("declined")

@@ -16,7 +16,7 @@ import (
 	. "github.com/qiao-tx/qiao/samples/orms/withgorm"
 )
 
-// shop has columns that the database computes, and one that the program writes as an expression.
+// shop has columns that the database computes, and a column that the program writes as an SQL expression.
 type shop struct {
 	ID    uint
 	Name  string `gorm:"size:50;uniqueIndex"`
@@ -25,13 +25,13 @@ type shop struct {
 	Open  *bool `gorm:"default:true"`
 }
 
-// point is a geometric value, which no driver takes as an argument.
+// point is a geometric value, which no driver accepts as an argument.
 type point struct{ X, Y int }
 
-// GormDataType is the type of the column.
+// GormDataType returns the general type of the column.
 func (point) GormDataType() string { return "point" }
 
-// GormDBDataType is the type of the column on databases that have no such type.
+// GormDBDataType returns the type of the column in the given database. SQLite has no type for points, so it uses text.
 func (point) GormDBDataType(db *gorm.DB, _ *schema.Field) string {
 	if db.Name() == "sqlite" {
 		return "text"
@@ -39,7 +39,7 @@ func (point) GormDBDataType(db *gorm.DB, _ *schema.Field) string {
 	return "point"
 }
 
-// GormValue is the expression that writes the value.
+// GormValue returns the SQL expression that writes the point.
 func (p point) GormValue(_ context.Context, db *gorm.DB) clause.Expr {
 	text := fmt.Sprintf("POINT(%d %d)", p.X, p.Y)
 	switch db.Name() {
@@ -51,13 +51,13 @@ func (p point) GormValue(_ context.Context, db *gorm.DB) clause.Expr {
 	return clause.Expr{SQL: "ST_PointFromText(?)", Vars: []any{text}}
 }
 
-// Scan leaves the value unread.
+// Scan implements sql.Scanner, and ignores the value.
 func (*point) Scan(any) error { return nil }
 
-// most are the databases of these suites: MySQL reads the same texts as MariaDB.
+// allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
 const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
-// The remaining kinds of calls that GORM's guides show.
+// This test covers the kinds of calls in GORM's guides that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
 	ormtest.Suite[*gorm.DB]{
 		On: most,

@@ -22,7 +22,8 @@ import (
 
 type balance struct{ ID, N int }
 
-// traced opens GORM with otelsql around a strict, registered driver.
+// openTraced registers a Qiao driver with StrictRefuse, and opens GORM on it. The function open wraps the driver in
+// otelsql.
 func traced(t *testing.T, e *ormtest.Environment, mode datasource.Mode, open func(name, dsn string) (*sql.DB, error)) *gorm.DB {
 	name, dsn := rand.Text(), testenv.MariaDB(t)
 	plain, err := sql.Open("mysql", dsn)
@@ -40,7 +41,8 @@ func traced(t *testing.T, e *ormtest.Environment, mode datasource.Mode, open fun
 	return orm
 }
 
-// Neither a tracing wrapper nor a forgotten WithContext lets a write survive the rollback.
+// A write must not escape the global transaction and survive its rollback, either because of a tracing wrapper or
+// because the caller has forgotten WithContext.
 func TestNoWriteDropsOut(t *testing.T) {
 	e := ormtest.New(t)
 	for _, open := range []func(name, dsn string) (*sql.DB, error){

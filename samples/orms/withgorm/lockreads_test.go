@@ -28,7 +28,7 @@ type wallet struct {
 	Coins  int
 }
 
-// walletReads are ways to load the only wallet.
+// walletReads lists different ways to load the wallet. The database has only one wallet.
 var walletReads = []func(db *gorm.DB, w *wallet) error{
 	func(db *gorm.DB, w *wallet) error { return db.First(w, 1).Error },
 	func(db *gorm.DB, w *wallet) error { return db.Model(w).Count(new(int64)).Order("coins").Last(w).Error },

@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/orms/withgorm"
 )
 
-// document has a key that a hook makes, and a version that guards against lost updates.
+// document has a primary key that a hook generates, and a version column that guards against lost updates.
 type document struct {
 	ID       string `gorm:"primaryKey;size:36"`
 	Title    string `gorm:"size:100;not null;default:untitled"`
@@ -43,7 +43,7 @@ func (d *document) BeforeCreate(*gorm.DB) error {
 	return nil
 }
 
-// comment belongs to rows of several tables.
+// comment is a polymorphic association: its owner can be a row of any of several tables.
 type comment struct {
 	ID        uint
 	Text      string
@@ -51,14 +51,14 @@ type comment struct {
 	OwnerType string `gorm:"size:50"`
 }
 
-// part has a key of two columns.
+// part has a primary key of two columns.
 type part struct {
 	DocumentID string `gorm:"primaryKey;size:36"`
 	Number     int    `gorm:"primaryKey;autoIncrement:false"`
 	Text       string
 }
 
-// folder refers to its own table.
+// folder has a foreign key to its own table.
 type folder struct {
 	ID       uint
 	Name     string   `gorm:"size:50;uniqueIndex:in_parent"`
@@ -66,8 +66,8 @@ type folder struct {
 	Children []folder `gorm:"foreignKey:ParentID"`
 }
 
-// The keys, columns and associations that models have beside the simplest ones. SQLite has one
-// connection, as many programs set it.
+// This test covers models with less common keys, columns and associations. On SQLite it limits the pool to one
+// connection, as many programs do.
 func TestModels(t *testing.T) {
 	ormtest.Suite[*gorm.DB]{
 		Open: func(db *sql.DB, server string) (*gorm.DB, error) {

@@ -158,7 +158,8 @@ func (s splitService) testDeposits(t *testing.T, plainReplica *gorm.DB) {
 	})
 }
 
-// testRouting relies on guardedReplica to refuse each query that was not routed to the primary.
+// testRouting checks which queries go to the primary. It relies on guardedReplica, which refuses each query that was
+// not routed to the primary.
 func (s splitService) testRouting(t *testing.T, guardedReplica *gorm.DB, isReplicaQuery string) {
 	unrouted := s.withReplica(t, guardedReplica)
 	routed := s.withReplica(t, guardedReplica)

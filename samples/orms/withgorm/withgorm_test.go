@@ -315,6 +315,6 @@ var transactions = []call{
 	}},
 }
 
-// byKey orders what is preloaded. Where PostgreSQL puts a changed row depends on what other sessions do meanwhile, so two databases with
-// the same rows may return them in different orders.
+// byKey sorts preloaded rows by their primary key. Where PostgreSQL stores a changed row depends on the activity of
+// other sessions, so two databases with the same rows may return them in different orders.
 func byKey(db *gorm.DB) *gorm.DB { return db.Order(clause.OrderByColumn{Column: clause.PrimaryColumn}) }

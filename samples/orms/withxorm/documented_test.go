@@ -12,10 +12,10 @@ import (
 	. "github.com/qiao-tx/qiao/samples/orms/withxorm"
 )
 
-// most are the databases of these suites: MySQL reads the same texts as MariaDB.
+// allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
 const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
-// The remaining kinds of calls that xorm's manual shows.
+// This test covers the kinds of calls in xorm's manual that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
 	ormtest.Suite[*xorm.Engine]{On: most, Open: open, Prepare: prepare, Calls: documented}.Run(t)
 }

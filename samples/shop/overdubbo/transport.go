@@ -82,6 +82,7 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 	if err != nil {
 		return err
 	}
+
 	publish := func(name string, handler any) error {
 		// The filter lets the handlers take part in the caller's transaction.
 		return s.RegisterService(handler, server.WithInterface(name), server.WithFilter(dubbo.ProviderFilters),
@@ -98,6 +99,7 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 	if err != nil {
 		return err
 	}
+
 	failed := make(chan error, 1)
 	// The goroutine runs until the process exits, because a dubbo-go server does not stop earlier.
 	go func() { failed <- s.Serve() }()
@@ -129,6 +131,8 @@ func (t transport) Dial(_ context.Context, to service.Addresses) (service.Calls,
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return service.Calls{}, nil, err
 	}
+
+	// Each of these functions returns a function for service.Calls that calls the named remote method.
 	taking := func(method string) func(context.Context, service.Taking) error {
 		return func(ctx context.Context, t service.Taking) error {
 			return stock.do(ctx, method, t.Order, t.Item, t.Quantity)

@@ -69,6 +69,7 @@ func (Transport) Dial(_ context.Context, to service.Addresses) (service.Calls, f
 			return service.Calls{}, hangUp, errors.Join(err, hangUp())
 		}
 	}
+
 	stock := shoppb.NewStockClient(conns[0])
 	account := shoppb.NewAccountClient(conns[1])
 	points := shoppb.NewPointsClient(conns[2])
@@ -91,8 +92,8 @@ func awarding(a service.Award) *shoppb.Awarding {
 	return &shoppb.Awarding{Order: a.Order, Customer: a.Customer, Points: a.Points}
 }
 
-// calling adapts a method of a gRPC client stub to a function of service.Calls. message converts the argument to its
-// protobuf message.
+// clientCall adapts a method of a gRPC client stub to a function of service.Calls. toMessage converts the argument to
+// its protobuf message.
 func calling[T, M any](method func(context.Context, *M, ...grpc.CallOption) (*shoppb.Done, error), message func(T) *M) func(context.Context, T) error {
 	return func(ctx context.Context, argument T) error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)

@@ -26,6 +26,7 @@ func (c *crowd) printAccount(b Books, timedOut int64) {
 	}
 	told := func(answer string) int64 { return int64(c.counts[answer]) }
 	lost := max(0, b.Placed-told(placed)) // committed orders whose customers got no response
+
 	fmt.Fprintln(c.out)
 	line("orders", int64(c.total), "")
 	line("committed", b.Placed, fmt.Sprintf("%d of them with their answer lost in a crash", lost))
@@ -35,8 +36,10 @@ func (c *crowd) printAccount(b Books, timedOut int64) {
 	line("  a failure on the way", told(failed), "")
 	line("  answer lost in a crash", told(unknown)-lost, "")
 	line("timed out", timedOut, "by the coordinator, after their service had died or waited too long")
-	line("money", b.MoneyBefore, fmt.Sprintf("= %d on accounts + %d paid: %s", b.MoneyLeft, b.MoneyPaid, conserved(b.MoneyBefore == b.MoneyLeft+b.MoneyPaid)))
-	line("pieces", b.PiecesBefore, fmt.Sprintf("= %d in stock + %d sold: %s", b.PiecesLeft, b.PiecesSold, conserved(b.PiecesBefore == b.PiecesLeft+b.PiecesSold)))
+	line("money", b.MoneyBefore, fmt.Sprintf("= %d on accounts + %d paid: %s",
+		b.MoneyLeft, b.MoneyPaid, conserved(b.MoneyBefore == b.MoneyLeft+b.MoneyPaid)))
+	line("pieces", b.PiecesBefore, fmt.Sprintf("= %d in stock + %d sold: %s",
+		b.PiecesLeft, b.PiecesSold, conserved(b.PiecesBefore == b.PiecesLeft+b.PiecesSold)))
 	line("points", b.Points, fmt.Sprintf("for %d paid: %s", b.MoneyPaid, conserved(b.Points == b.MoneyPaid)))
 	line(openTransactions, b.left[openTransactions], "")
 	line("locks left", b.left[rowLocks], "")

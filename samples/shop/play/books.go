@@ -174,6 +174,7 @@ const (
 	undoRecords      = "undo records"
 )
 
+// differences describes each kind of leftover whose count is not zero.
 func (l leftovers) differences() (all []string) {
 	for _, what := range slices.Sorted(maps.Keys(l)) {
 		if l[what] != 0 {

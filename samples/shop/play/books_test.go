@@ -6,7 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fulfilled is a shop in which every order was placed and carried out.
+// fulfilled returns the databases of a shop in which every order was placed and carried out, together with the initial
+// data and the customers' responses.
 func fulfilled(t *testing.T) (*databases, goods, []answered) {
 	const orders = 30
 	first := marketOf(orders)
@@ -35,7 +36,8 @@ func TestTheBooksShowWhatDoesNotFit(t *testing.T) {
 	d, first, told := fulfilled(t)
 	for _, test := range []struct {
 		name string
-		// spoil changes a row and restore changes it back; answer changes what was told.
+		// spoil is a statement that changes a row, and restore changes it back. answer changes the customers'
+		// responses.
 		spoil, restore string
 		service        string
 		answer         func(told []answered)

@@ -90,6 +90,7 @@ func compile(ctx context.Context, root, project string) (string, error) {
 			return "", fmt.Errorf("services in Java need a JDK (17 or later) and Maven: %w (apt-get install openjdk-17-jdk-headless maven)", err)
 		}
 	}
+
 	built := filepath.Join(root, ".cache", "samples-shop-"+project) // must match the directory in pom.xml
 	list := filepath.Join(built, "classpath")
 	shop := filepath.Join(root, "samples", "shop")
@@ -107,8 +108,8 @@ func compile(ctx context.Context, root, project string) (string, error) {
 	return filepath.Join(built, "classes") + ":" + string(libraries), nil
 }
 
-// upToDate reports whether Maven, which takes seconds, can be skipped. list is the file in which Maven lists the
-// libraries. It must be newer than all sources, and all listed libraries must still exist.
+// upToDate reports whether Maven, which takes seconds, can be skipped. classpathFile is the file in which Maven lists
+// the libraries. It must be newer than all sources, and all listed libraries must still exist.
 func upToDate(list, sources string) bool {
 	written, err := os.Stat(list)
 	if err != nil {
@@ -136,6 +137,7 @@ func upToDate(list, sources string) bool {
 	return err == nil
 }
 
+// runCommand runs a program in dir. If the program fails, the error includes its output.
 func run(ctx context.Context, dir, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir

@@ -55,7 +55,7 @@ type Crowd struct {
 }
 
 const (
-	orderWait = 60 * time.Second
+	orderWait = 60 * time.Second // the HTTP timeout of a customer's order
 	// After a failed order, a customer waits for failurePause before the next order. A customer who cannot connect to
 	// the order service waits for dialPause, and retries the same order. A killed process is restarted after downTime.
 	failurePause = 300 * time.Millisecond
@@ -70,7 +70,11 @@ func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 		return fmt.Errorf("%d orders by %d customers at once: want positive numbers", cfg.Orders, cfg.Customers)
 	}
 	c := &crowd{
-		cfg: cfg, out: cfg.Out, began: time.Now(), answers: make([]string, cfg.Orders), counts: map[string]int{},
+		cfg:       cfg,
+		out:       cfg.Out,
+		began:     time.Now(),
+		answers:   make([]string, cfg.Orders),
+		counts:    map[string]int{},
 		customers: &http.Client{Timeout: orderWait, Transport: &http.Transport{MaxIdleConnsPerHost: cfg.Customers}},
 	}
 	c.say("making four databases, starting four services and, if there is none, a coordinator")
@@ -97,14 +101,14 @@ type crowd struct {
 	cfg       Crowd
 	began     time.Time
 	customers *http.Client
-	// next is the number of the next order to place.
+	// nextOrder is the number of the next order to place.
 	next     atomic.Int64
 	timedOut int64 // timed-out transactions, summed over the coordinator's restarts
 
 	mu      sync.Mutex     // guards the fields below, which many goroutines write
 	answers []string       // responses by order number; each is written once
 	counts  map[string]int // number of orders for each response
-	total   int
+	total   int            // number of orders that have ended
 	out     io.Writer
 }
 
@@ -115,6 +119,7 @@ func (c *crowd) say(format string, args ...any) {
 	fmt.Fprintf(c.out, "%4.0f s  %s\n", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
+// run places all orders while it kills each process once, and then audits the books.
 func (c *crowd) run(ctx context.Context, first goods) error {
 	c.say("all of them run; %d customers at once place %d orders", c.cfg.Customers, c.cfg.Orders)
 	if c.cfg.Opened != nil {
@@ -122,6 +127,7 @@ func (c *crowd) run(ctx context.Context, first goods) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var customers, beside sync.WaitGroup
 	done := make(chan struct{})
 	beside.Go(func() { c.progress(done) })
@@ -140,6 +146,7 @@ func (c *crowd) run(ctx context.Context, first goods) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
+
 	c.report()
 	c.say("waiting for the last transactions to end")
 	var orders []answered
@@ -211,6 +218,7 @@ func (c *crowd) answered() int {
 	return c.total
 }
 
+// printProgressUntil prints the progress every second, until done is closed.
 func (c *crowd) progress(done <-chan struct{}) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -224,6 +232,7 @@ func (c *crowd) progress(done <-chan struct{}) {
 	}
 }
 
+// printProgress prints how many orders have ended so far, by outcome.
 func (c *crowd) report() {
 	c.mu.Lock()
 	n := c.counts

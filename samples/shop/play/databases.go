@@ -24,14 +24,14 @@ import (
 // databases holds this package's own connections to the services' databases, for seeding and auditing them. The
 // connections bypass the SDK.
 type databases struct {
-	of map[string]*sql.DB // by service name
-	// forGo and forJava map a service's name to the DSN or the JDBC URL with which the service opens its database.
+	of map[string]*sql.DB
+	// goDSN and jdbcURL map a service's name to the DSN or the JDBC URL with which the service opens its database.
 	forGo, forJava map[string]string
 	server         *sql.DB  // nil if the databases are SQLite files
 	made           []string // names of the databases created on the server
-	// leaveUndo lists the services whose undo records do not count as leftovers. Under load, Seata's Java client leaves
-	// some undo records of committed branches behind, which is harmless. It forgets a batch of deletions when it is
-	// killed, or when the deletion runs into a deadlock.
+	// ignoreUndoOf lists the services whose undo records do not count as leftovers. Under load, Seata's Java client
+	// leaves some undo records of committed branches behind, which is harmless. It forgets a batch of deletions when it
+	// is killed, or when the deletion runs into a deadlock.
 	leaveUndo []string
 }
 
@@ -44,6 +44,7 @@ func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err erro
 			err = errors.Join(err, d.close(false))
 		}
 	}()
+
 	driver := "sqlite"
 	dialect := schema.SQLite
 	if dsn == "" {
@@ -57,6 +58,7 @@ func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err erro
 			return d, err
 		}
 	}
+
 	for name, table := range service.Tables() {
 		db, err := sql.Open(driver, d.forGo[name])
 		if err != nil {

@@ -39,7 +39,7 @@ func blocks(t *testing.T, page, language string) (found []string) {
 	return found
 }
 
-// excerpt matches a text whatever its spacing, with anything in the place of "…".
+// excerpt returns a regular expression that matches text with any spacing. A "…" in text matches anything.
 func excerpt(text string) *regexp.Regexp {
 	pattern := strings.Join(strings.Fields(regexp.QuoteMeta(text)), `\s+`)
 	return regexp.MustCompile("(?s)" + strings.ReplaceAll(pattern, "…", ".*?"))
@@ -62,8 +62,8 @@ func TestTutorialQuotesTheSample(t *testing.T) {
 	}
 }
 
-// The page's commands run as they are. Its first block may download; the others get a network of their own, where the
-// page's ports are free and nobody reaches Dubbo.
+// The tutorial's commands must run unchanged. The first block may download dependencies. The other blocks run in a
+// network namespace, where the tutorial's ports are free and Dubbo cannot be reached from outside.
 func TestTutorial(t *testing.T) {
 	testenv.NeedJava(t)
 	for tool, debian := range map[string]string{"curl": "curl", "mariadb": "mariadb-server", "mariadb-install-db": "mariadb-server"} {
@@ -85,7 +85,7 @@ func TestTutorial(t *testing.T) {
 	commands := blocks(t, tutorial, "sh")
 	require.NoError(t, bash(t.Context(), commands[0]).Run(), "%s", &out)
 
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // only a hang takes it
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // expires only if the commands hang
 	defer cancel()
 	const afterFailure = `trap 'set +e; if [ -d "$work" ]; then tail -n 30 "$work"/*.log; kill $(jobs -p); wait; exit 1; fi' EXIT` + "\n"
 	err := child.Isolated(bash(ctx, afterFailure+strings.Join(commands[1:], "")))

@@ -25,10 +25,10 @@ const (
 // coordinator through a separate proxy, which passes every message to the watch.
 type fleet struct {
 	coordinator *child.Process // nil if the shop uses external coordinators
-	// elsewhere lists the addresses of the external coordinators.
+	// externalCoordinators lists the addresses of coordinators that were already running.
 	elsewhere []string
 	services  map[string]*child.Process
-	hangUp    func() // stops the proxies
+	hangUp    func() // nil if there are no proxies
 	ports     child.Ports
 }
 
@@ -40,7 +40,8 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			err = errors.Join(err, f.stop())
 		}
 	}()
-	at := map[string]string{} // listen addresses, by process name
+
+	at := map[string]string{} // by process name
 	at[coordinator], err = f.ports.Free(loopback)
 	if err != nil {
 		return f, err
@@ -51,6 +52,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			return f, err
 		}
 	}
+
 	through := map[string]string{} // the coordinator address that each service is given
 	for _, name := range service.Names {
 		through[name] = cmp.Or(strings.Join(cfg.coordinators, ","), at[coordinator])
@@ -61,6 +63,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			return f, err
 		}
 	}
+
 	if len(cfg.coordinators) == 0 {
 		overHTTP, err := allowCalls(cfg.Programs, dir, at)
 		if err != nil {
@@ -78,6 +81,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			return f, err
 		}
 	}
+
 	for _, name := range service.Names {
 		p := &child.Process{Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout}
 		if command := cfg.Programs.OverHTTP[name]; command != nil {
@@ -97,7 +101,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 	return f, f.startTogether(ctx, "order")
 }
 
-// serviceCommand returns the command line of a service. at maps each process name to its listen address.
+// serviceCommand returns the command line of a service. addresses maps each process name to its listen address.
 func serviceCommand(cfg Config, name, coordinator string, d *databases, at map[string]string) []string {
 	program := cfg.Programs.Go
 	dsn := d.forGo[name]

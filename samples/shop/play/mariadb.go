@@ -36,6 +36,7 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 	if err := run(ctx, dir, install, append(options, "--skip-test-db", "--auth-root-authentication-method=socket")...); err != nil {
 		return nil, "", err
 	}
+
 	var ports child.Ports
 	defer ports.Release() // the server has bound the port by then
 	address, err := ports.Free(loopback)

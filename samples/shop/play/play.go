@@ -23,7 +23,7 @@ type Report struct {
 	Consistent bool              `json:"consistent"`
 }
 
-// show is the state of one call of Run: a running shop, and the watch that follows its transactions.
+// storyRun is the state of one call of Run: a running shop, and the watch that follows its transactions.
 type show struct {
 	*shop
 	out    io.Writer
@@ -53,6 +53,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	return (&show{shop: s, out: cfg.Out, watch: w}).run(ctx, cfg)
 }
 
+// run plays every scene of the story, and then audits the books.
 func (s *show) run(ctx context.Context, cfg Config) (Report, error) {
 	report := Report{RPC: cfg.RPC, Mode: cfg.Mode, Languages: map[string]string{}}
 	var staff []string
@@ -61,6 +62,7 @@ func (s *show) run(ctx context.Context, cfg Config) (Report, error) {
 		staff = append(staff, name+" in "+cfg.language(name))
 	}
 	fmt.Fprintf(s.out, "a shop over %s, mode %s: %s\n", cfg.RPC, cfg.Mode, strings.Join(staff, ", "))
+
 	for _, sc := range scenes(cfg.Mode, !cfg.NoKill) {
 		orders, err := s.perform(ctx, sc)
 		report.Orders = append(report.Orders, orders...)
@@ -68,6 +70,7 @@ func (s *show) run(ctx context.Context, cfg Config) (Report, error) {
 			return report, err
 		}
 	}
+
 	var told []answered
 	for _, o := range report.Orders {
 		told = append(told, answered{o.order, o.Answer, o.Outcome})

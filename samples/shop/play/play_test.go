@@ -25,7 +25,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-var binaries string // the directory of what is built
+var binaries string // the directory that holds the built programs
 
 func TestMain(m *testing.M) {
 	testenv.UsesTree()
@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// The programs are built once for all tests; Java's only where there is a JDK.
+// The programs are built once for all tests. The Java programs are built only if a JDK is installed.
 var (
 	goPrograms = sync.OnceValues(func() (play.Programs, error) {
 		given := play.Programs{StartTimeout: testenv.StartTimeout}
@@ -62,7 +62,7 @@ var (
 	})
 )
 
-// mix is a shop of the matrix.
+// mix is one combination of transport, mode and languages in the test matrix.
 type mix struct {
 	rpc  string
 	mode service.Mode
@@ -78,11 +78,11 @@ func (m mix) String() string {
 	return name
 }
 
-// every has the tests run all mixes; without it each transport, each mode
-// and each direction of a call between the languages is in some of them.
+// every makes the tests run all mixes. Without it they run a subset, which still covers each transport, each mode, and
+// calls in both directions between Go and Java.
 var every = flag.Bool("every", false, "run every mix of transport, mode and languages (make shops)")
 
-// chosen are the mixes of a run.
+// chosen returns the mixes to run: the essential mixes, and with the flag -every also the others.
 func chosen(sharp []mix, others ...mix) []mix {
 	if *every {
 		return append(sharp, others...)
@@ -93,8 +93,8 @@ func chosen(sharp []mix, others ...mix) []mix {
 func runAll(t *testing.T, programs play.Programs, mixes []mix) {
 	for _, m := range mixes {
 		t.Run(m.String(), func(t *testing.T) {
-			t.Parallel() // they wait more than they compute
-			dsn := ""    // Go alone needs a server for XA only
+			t.Parallel() // the shops spend more time waiting than computing
+			dsn := ""    // a shop that is all in Go needs a database server only for XA
 			if m.java != "" || m.mode == service.XA {
 				dsn = testenv.MariaDB(t)
 			}
@@ -103,7 +103,7 @@ func runAll(t *testing.T, programs play.Programs, mixes []mix) {
 	}
 }
 
-// A Java service is called by Go, and calls Go, over everything and in every mode.
+// A Java service is called by Go services, and calls Go services, over HTTP and gRPC and in every mode.
 func TestGoAndJavaInOneTransaction(t *testing.T) {
 	testenv.Integration(t)
 	testenv.NeedJava(t)
@@ -119,11 +119,12 @@ func TestGoAndJavaInOneTransaction(t *testing.T) {
 	))
 }
 
-// programsVariable hands what was built over to the namespace.
+// programsVariable is the environment variable that passes the built programs to the test process inside the network
+// namespace.
 const programsVariable = "QIAO_TEST_SHOP_PROGRAMS"
 
-// isolated builds programs, and runs the test a second time in a network of its own, where it calls run with them.
-// Dubbo in Java does not listen on loopback addresses.
+// isolated builds the programs, and runs the test a second time in a network namespace. There it calls run with the
+// programs. The namespace is needed because Dubbo in Java does not listen on loopback addresses.
 func isolated[P any](t *testing.T, build func() (P, error), run func(P)) {
 	testenv.Integration(t)
 	if built := os.Getenv(programsVariable); built != "" {
@@ -151,7 +152,7 @@ func isolated[P any](t *testing.T, build func() (P, error), run func(P)) {
 	require.Contains(t, out.String(), "--- PASS: "+t.Name())
 }
 
-// TestTutorial has the other direction, from Go to Java.
+// This test covers calls from Java to Go. TestTutorial covers the other direction.
 func TestGoAndJavaOverDubbo(t *testing.T) {
 	isolated(t, allPrograms, func(programs play.Programs) {
 		runAll(t, programs, chosen([]mix{{"dubbo", service.TCC, "order", true}},
@@ -204,15 +205,14 @@ func (m mix) run(t *testing.T, programs play.Programs, dsn string) {
 	if m.kill {
 		assert.NotZero(t, answers["failed"], "the service that was down fails its order")
 	}
-	delete(answers, "failed") // a service that comes back may be met too early
+	delete(answers, "failed") // more orders may fail while a restarted service is not ready yet
 	assert.Equal(t, want, answers)
 	if t.Failed() {
 		t.Logf("%s", &out)
 	}
 }
 
-// checkEnd wants a branch to have had its second phase: by order of the coordinator,
-// or of the saga.
+// checkEnd checks that a branch has gone through phase two, at the request of the coordinator or of the saga engine.
 func (m mix) checkEnd(t *testing.T, o play.Order, b play.Branch) {
 	t.Helper()
 	if m.mode != service.Saga {
@@ -224,13 +224,13 @@ func (m mix) checkEnd(t *testing.T, o play.Order, b play.Branch) {
 		ends = []string{"done"}
 	}
 	if o.Answer == "unknown" {
-		ends = append(ends, "") // a step that was registered when its service died, and then once more
+		ends = append(ends, "") // a step that was registered just before its service died has no end, and is registered again
 	}
 	assert.Contains(t, ends, b.PhaseTwo, "%s: %s", o.Tale, b.Service)
 }
 
-// check wants the path that was seen to be one of the mode and the languages,
-// with a part of each service that the answer implies.
+// checkPath checks that the observed transaction has the mix's mode and languages. It also checks that each service
+// that must have taken part, given the customer's response, has a branch.
 func (m mix) check(t *testing.T, o play.Order) {
 	t.Helper()
 	assert.Equal(t, "order", o.Path.Began, o.Tale)
@@ -243,11 +243,11 @@ func (m mix) check(t *testing.T, o play.Order) {
 		}
 		assert.Equal(t, language, b.Language, "%s: %s", o.Tale, b.Service)
 		assert.Equal(t, strings.ToUpper(string(m.mode)), b.Mode, "%s: %s", o.Tale, b.Service)
-		if b.ID != 0 { // the coordinator may refuse a branch: such an order failed
+		if b.ID != 0 { // the ID is 0 if the coordinator refused the branch, which makes the order fail
 			m.checkEnd(t, o, b)
 		}
 	}
-	if o.Answer == "placed" || o.Answer == "unknown" { // the saga of an order service that died goes on
+	if o.Answer == "placed" || o.Answer == "unknown" { // a killed order service resumes its saga after the restart
 		assert.Equal(t, play.Committed, o.Outcome, o.Tale)
 		assert.Len(t, services, len(service.Names), o.Tale)
 		return
@@ -257,7 +257,7 @@ func (m mix) check(t *testing.T, o play.Order) {
 	switch o.Answer {
 	case "refused: no money":
 		assert.True(t, services["stock"], o.Tale)
-	case "refused: no stock": // under AT an UPDATE that finds no row makes no branch
+	case "refused: no stock": // under AT, an UPDATE that matches no row registers no branch
 		assert.Equal(t, m.mode != service.AT, services["stock"], o.Tale)
 	}
 }

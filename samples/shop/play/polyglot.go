@@ -26,6 +26,7 @@ func BuildPolyglot(ctx context.Context, p Programs) (Programs, error) {
 	if err != nil {
 		return p, err
 	}
+
 	typescript := filepath.Join(root, "samples", "shop", "typescript")
 	if err := run(ctx, typescript, "npm", "install", "--no-save"); err != nil {
 		return p, err

@@ -11,6 +11,7 @@ import (
 func printOrder(w io.Writer, o Order) {
 	fmt.Fprintf(w, "\norder %d  %s\n", o.Number, o.Tale)
 	fmt.Fprintf(w, "  transaction %s, begun by %s\n", o.Path.XID, o.Path.Began)
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "  service\tin\tbranch\tmode\tphase one\tphase two\n")
 	for _, b := range o.Path.Branches {
@@ -28,6 +29,7 @@ func printOrder(w io.Writer, o Order) {
 		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s +%d ms\t%s\n", b.Service, b.Language, id, b.Mode, b.PhaseOne, b.OneMillis, two)
 	}
 	_ = t.Flush() // if writing fails, the next write fails too
+
 	answer := o.Answer
 	if o.Reason != "" {
 		answer += ": " + o.Reason

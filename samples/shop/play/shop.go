@@ -85,6 +85,7 @@ func (s *shop) close(failure error) error {
 	if s.mariadb != nil {
 		err = errors.Join(err, s.mariadb.Stop(), os.RemoveAll(filepath.Join(s.dir, mariaDBData)))
 	}
+
 	logs, _ := filepath.Glob(filepath.Join(s.dir, "*.log")) // the pattern is valid
 	if err == nil || errors.Is(err, context.Canceled) || len(logs) == 0 {
 		return errors.Join(err, os.RemoveAll(s.dir))

@@ -27,7 +27,8 @@ func BuildSpring(ctx context.Context, jars ...string) ([]string, error) {
 	return javaCommand(strings.Join(append([]string{classpath}, jars...), ":"), "shop.Application"), nil
 }
 
-// setSpring configures p to run the command from Programs.Spring. at maps each process name to its listen address.
+// setSpring configures p to run the command from Programs.Spring. addresses maps each process name to its listen
+// address.
 func setSpring(p *child.Process, command []string, coordinator, dsn string, at map[string]string) {
 	host, port, _ := net.SplitHostPort(p.Address) // cannot fail, as the address came from a listener
 	p.Command = slices.Concat(command, []string{

@@ -27,11 +27,11 @@ import (
 
 var springOrders = flag.Int("orders", 0, "the orders of each run with Dubbo's retries (make starter)")
 
-// springShops differ only in the starter.
+// springShops holds the programs of two shops. They differ only in that Checked uses Qiao's Spring Boot starter.
 type springShops struct{ Plain, Checked play.Programs }
 
-// Order and stock are Spring Boot services, account and points are in Go. Some replies of each callee are too slow for
-// Dubbo in Java, which repeats the call. Meanwhile every process is killed once.
+// The order and stock services use Spring Boot, and the account and points services are in Go. Some replies of each
+// called service are so slow that Dubbo in Java repeats the call. Meanwhile every process is killed once.
 func TestDubboRetries(t *testing.T) {
 	if *springOrders == 0 {
 		testenv.LeftTo(t, "make starter")
@@ -72,23 +72,24 @@ func buildSpringShops(t *testing.T) springShops {
 	return springShops{Plain: shop(nil), Checked: shop([]string{starter}, "--qiao.checked=true")}
 }
 
-// springRun is a run of the shop with Spring Boot services.
+// springRun holds the settings and the results of one run of the shop with Spring Boot services.
 type springRun struct {
 	programs play.Programs
 
-	hazards   map[string]uint64 // by kind, over both lives of the coordinator
-	doctor    string            // what qiao doctor says at the end
+	hazards   map[string]uint64 // by kind, summed over the time before and after the coordinator's restart
+	doctor    string            // the output of qiao doctor at the end
 	diagnosis error
-	refusals  map[string]int // of commits, by the service that the reason names
+	refusals  map[string]int // refused commits, by the service that the reason names
 }
 
-// run returns the verdict on the books, which are also compared with what each customer was told.
+// run places the orders, and returns the result of the final audit. The audit also compares the databases with the
+// response that each customer received.
 func (r *springRun) run(t *testing.T) error {
 	var out strings.Builder
 	r.hazards = map[string]uint64{}
 	verdict := play.RunCrowd(t.Context(), play.Crowd{
 		Orders: *springOrders, Customers: 8, Programs: r.programs, Out: &out,
-		FailurePause: 3 * time.Second, // or most orders are spent while a JVM starts
+		FailurePause: 3 * time.Second, // otherwise most orders would fail while a JVM restarts
 		Inspect:      func(coordinator, dir string) { r.inspect(t, coordinator, dir) },
 	})
 	t.Logf("%s\nhazards: %v, refused commits: %v\n%s", &out, r.hazards, r.refusals, r.doctor)
@@ -109,7 +110,7 @@ func (r *springRun) run(t *testing.T) error {
 var refusal = regexp.MustCompile(`transaction (\S+) rolls back, because .*?(shop-\w+)`)
 
 func (r *springRun) inspect(t *testing.T, coordinator, dir string) {
-	t.Cleanup(func() { // the shop keeps its files when the books differ
+	t.Cleanup(func() { // the shop does not remove its files if the books are inconsistent
 		if !t.Failed() {
 			assert.NoError(t, os.RemoveAll(dir))
 		}
@@ -122,7 +123,7 @@ func (r *springRun) inspect(t *testing.T, coordinator, dir string) {
 	r.diagnosis = err
 	log, err := os.ReadFile(filepath.Join(dir, "order.log"))
 	assert.NoError(t, err)
-	blamed := map[string]string{} // by XID: Seata logs each refusal several times
+	blamed := map[string]string{} // by XID, because Seata logs each refusal several times
 	for _, found := range refusal.FindAllStringSubmatch(string(log), -1) {
 		blamed[found[1]] = found[2]
 	}

@@ -26,9 +26,9 @@ type scene struct {
 	lamps    int64
 	// want is the response that the customer should get.
 	want string
-	// victim names a service to kill, if any. If before is set, the service is killed before the order. Otherwise it is
-	// killed when the account service's branch is about to be registered. It is restarted after the customer has the
-	// response.
+	// victim names a service to kill, if any. If killBeforeOrder is set, the service is killed before the order.
+	// Otherwise it is killed when the account service's branch is about to be registered. It is restarted after the
+	// customer has the response.
 	victim string
 	before bool
 }
@@ -77,7 +77,7 @@ type Order struct {
 
 const (
 	// An order can fail although all services are running: a restarted service may not have reconnected yet, or a call
-	// may time out on a busy machine. The customer then orders again after pause, up to attempts times in all.
+	// may time out on a busy machine. The customer then orders again after retryPause, up to maxAttempts times in all.
 	attempts = 60
 	pause    = 500 * time.Millisecond
 )
@@ -116,6 +116,7 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 	if err != nil {
 		return o, err
 	}
+
 	if err := s.readyToDie(ctx, sc.victim); err != nil {
 		return o, err
 	}
@@ -127,6 +128,7 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 	default:
 		s.watch.at("account", func() { kill <- s.fleet.services[sc.victim].Kill() })
 	}
+
 	o.Answer, o.Reason, err = s.post(ctx, http.DefaultClient, o.order)
 	if err != nil {
 		if sc.victim != "order" || ctx.Err() != nil {
@@ -134,7 +136,8 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 		}
 		o.Answer, o.Reason = unknown, err.Error() // the order service was killed before it could respond
 	}
-	early := s.watch.drop() // true if the order ended before the victim was killed
+
+	early := s.watch.drop() // the hook has not run if the order ended before the victim was killed
 	if early && o.Answer != failed {
 		return o, fmt.Errorf("the %s service was not killed: order %d is %s (%s) before the account service had a part in it", sc.victim, o.Number, o.Answer, o.Reason)
 	}
@@ -146,6 +149,7 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 			return o, err
 		}
 	}
+
 	o.Path, err = s.settled(ctx, len(before))
 	o.Outcome = o.Path.Outcome()
 	return o, err

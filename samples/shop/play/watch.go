@@ -24,7 +24,7 @@ type watch struct {
 	pending map[requestKey]protocol.Message // requests that have no reply yet
 	// merged holds the requests inside each merged message. Their replies are matched to them by position.
 	merged  map[requestKey][]protocol.Message
-	onAsk   func(service string, m protocol.Message) // hook installed by at
+	onAsk   func(service string, m protocol.Message) // hook installed by beforeRegister
 	errs    []error
 	changed chan struct{} // closed and replaced at each change
 }
@@ -56,7 +56,7 @@ func (w *watch) at(service string, do func()) {
 	}
 }
 
-// drop removes the hook that at installed, and reports whether the hook was still waiting to run.
+// removeHook removes the hook that beforeRegister installed, and reports whether the hook was still waiting to run.
 func (w *watch) drop() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,7 +65,7 @@ func (w *watch) drop() bool {
 	return waits
 }
 
-// failed records a proxy's error, which since returns later. It ignores nil.
+// recordError records a proxy's error, which pathsSince returns later. It ignores nil.
 func (w *watch) failed(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -117,7 +117,8 @@ func (w *watch) fromService(q requestKey, m protocol.Message, now time.Time) {
 		w.ended(m.BranchOutcome, now)
 	case *protocol.BranchRollbackResult:
 		w.ended(m.BranchOutcome, now)
-	case *protocol.GlobalBegin, *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalReport, *protocol.BranchRegister, *protocol.BranchReport:
+	case *protocol.GlobalBegin, *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalReport,
+		*protocol.BranchRegister, *protocol.BranchReport:
 		w.pending[q] = m
 		if w.onAsk != nil {
 			w.onAsk(q.service, m)
@@ -181,6 +182,7 @@ func (w *watch) answered(service string, request, answer protocol.Message, now t
 	}
 }
 
+// recordRegistration adds a branch to its transaction's path. If the registration was refused, the branch has the ID 0.
 func (w *watch) registered(service string, r *protocol.BranchRegister, answer *protocol.BranchRegisterResult, now time.Time) {
 	p := w.path(r.XID)
 	if p == nil {
@@ -204,6 +206,7 @@ func (w *watch) registered(service string, r *protocol.BranchRegister, answer *p
 	p.Branches = append(p.Branches, b)
 }
 
+// recordDecision records that a service has requested a "commit" or a "rollback", and the status in the reply.
 func (w *watch) decided(xid, asked string, status protocol.GlobalStatus) {
 	if p := w.path(xid); p != nil {
 		p.Asked, p.Answer = asked, status.String()

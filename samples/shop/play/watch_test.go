@@ -12,7 +12,7 @@ import (
 
 const theXID = "127.0.0.1:8091:42"
 
-// talk is a watch and what passes.
+// talk wraps a watch with helpers that pass messages to it, as a proxy would.
 type talk struct{ *watch }
 
 func newTalk() talk {
@@ -56,7 +56,7 @@ func done(id int64, status protocol.BranchStatus) *protocol.BranchCommitResult {
 	return &protocol.BranchCommitResult{BranchOutcome: protocol.BranchOutcome{TxResult: protocol.OK(), XID: theXID, BranchID: id, Status: status}}
 }
 
-// Requests that travel in one frame are answered in one, or in other ones.
+// Requests that are merged into one frame can be answered in one frame, by position or by ID, or in separate frames.
 func TestMessagesThatTravelTogether(t *testing.T) {
 	for name, answer := range map[string]func(w talk){
 		"by position": func(w talk) {
@@ -86,7 +86,7 @@ func TestMessagesThatTravelTogether(t *testing.T) {
 	}
 }
 
-// An order that is lost with its service is given again.
+// The coordinator repeats a phase-two request that has failed or was lost. The watch must count every repetition.
 func TestAnOrderThatIsRepeated(t *testing.T) {
 	w := newTalk()
 	w.begin()
@@ -95,7 +95,7 @@ func TestAnOrderThatIsRepeated(t *testing.T) {
 	w.toService("stock", 2, order(1))
 	w.toCoordinator("stock", 2, done(1, protocol.BranchPhaseTwoCommitFailedRetryable))
 	assert.Equal(t, Open, w.only(t).Outcome())
-	w.toService("stock", 3, order(1)) // is lost
+	w.toService("stock", 3, order(1)) // this request gets no reply
 	w.toService("stock", 4, order(1))
 	w.toCoordinator("stock", 4, done(1, protocol.BranchPhaseTwoCommitted))
 	assert.Equal(t, 3, w.only(t).Branches[0].Orders)
@@ -115,7 +115,7 @@ func TestOutcomes(t *testing.T) {
 	assert.Equal(t, RolledBack, Path{Asked: "rollback"}.Outcome())
 }
 
-// A commit that the coordinator answers with a rollback is none.
+// The watch must record a refused registration as a branch without an ID, and must record the rollback that follows.
 func TestARefusedBranchAndADecision(t *testing.T) {
 	w := newTalk()
 	w.begin()
@@ -132,8 +132,8 @@ func TestARefusedBranchAndADecision(t *testing.T) {
 	assert.Equal(t, RolledBack, p.Outcome())
 }
 
-// A saga's steps are branches that the order service registers and reports of, and
-// its end is what it reports last.
+// The steps of a saga are branches that the order service registers and reports on. The saga's outcome is the last
+// status that the order service reports.
 func TestASaga(t *testing.T) {
 	w := newTalk()
 	w.begin()

@@ -28,7 +28,7 @@ func TestOrderIsAtomic(t *testing.T) {
 	coordinator.Atomic(t, txtest.Flow{Databases: shop.databases, Reset: shop.reset, Run: shop.orderLamp})
 }
 
-// testShop is the four services in this process, on SQLite.
+// testShop holds the four services, which run in the test's process on SQLite.
 type testShop struct {
 	databases map[string]*sql.DB
 	orders    string // host:port

@@ -26,10 +26,10 @@ type statements interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// change returns the function do, which changes the service's database as part of the caller's global transaction. The
-// mode decides which implementation is used:
+// operationsForMode returns the function do, which changes the service's database as part of the caller's global
+// transaction. The mode decides which implementation is used:
 //   - Under AT and XA, do runs the plain SQL of s.do.
-//   - Under TCC, change registers the action, and do runs its Try.
+//   - Under TCC, operationsForMode registers the action, and do runs its Try.
 //   - In a saga, do runs the step s, and undo runs its compensation.
 //
 // undo is nil except in a saga, because in the other modes the coordinator drives the rollback.

@@ -10,10 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Who hears "refused" or "failed" may order again: not while a part of the order may have stayed.
+// A customer who gets StatusRefused or StatusFailed may order again. So the service must not use these statuses while a
+// part of the order may remain.
 func TestAnswers(t *testing.T) {
 	for want, errs := range map[int][]error{
-		StatusRefused: {ErrNoMoney, errors.Join(ErrNoMoney, tm.ErrOutcomeUnknown)}, // the rollback was not heard of
+		StatusRefused: {ErrNoMoney, errors.Join(ErrNoMoney, tm.ErrOutcomeUnknown)}, // only the rollback's reply is missing
 		StatusFailed:  {errors.New("away")},
 		StatusUnknown: {tm.ErrOutcomeUnknown, tm.ErrHeuristic, errors.Join(ErrNoMoney, tm.ErrHeuristic)},
 	} {
@@ -25,7 +26,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// Stock and money would grow by an order of less than nothing.
+// An order with a negative quantity or price must be rejected, because it would increase the stock or the balance.
 func TestOrdersOfNothing(t *testing.T) {
 	for o, want := range map[Order]error{
 		{Quantity: 1}: nil, {Quantity: 2, Price: 100}: nil,

@@ -111,7 +111,7 @@ func runOrder(ctx context.Context, cfg Config, c *client.Client, own database, t
 	return serveCustomers(ctx, cfg.Listen, s.place)
 }
 
-// closing calls close with a timeout of shutdownTimeout.
+// closing calls a Close method with a timeout of shutdownTimeout. It is meant for use with defer.
 func closing(close func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()

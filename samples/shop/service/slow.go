@@ -27,6 +27,7 @@ func (s *slowTransport) Serve(ctx context.Context, address string, own Calls) er
 	return s.Transport.Serve(ctx, address, own)
 }
 
+// withDelay wraps the handler do, so that s may delay its reply. It returns nil if do is nil.
 func slowed[T any](s *slowTransport, do func(context.Context, T) error) func(context.Context, T) error {
 	if do == nil {
 		return nil

@@ -18,7 +18,7 @@ var errUndone = errors.New("this step of the order was undone before it came")
 type step[T any] struct {
 	// operation is the step's name. Together with the order number, it forms the step's key in saga_step.
 	operation string
-	// order returns the order number in the step's argument.
+	// orderNumber returns the order number in the step's argument.
 	order    func(T) int64
 	do, undo func(context.Context, statements, T) error
 }
@@ -33,6 +33,7 @@ func (s step[T]) in(db *sql.DB) (do, undo func(context.Context, T) error) {
 		}
 }
 
+// doOnce runs s.do, unless the step is already done or undone.
 func (s step[T]) doOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 	state, err := s.note(ctx, tx, arg, "done")
 	switch {
@@ -46,6 +47,7 @@ func (s step[T]) doOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 	return s.do(ctx, tx, arg) // a refusal also rolls back the row in saga_step
 }
 
+// undoOnce runs s.undo if the step is done, and marks the step as undone.
 func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 	state, err := s.note(ctx, tx, arg, "undone")
 	if err != nil || state != "done" {
@@ -64,14 +66,15 @@ func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 	return s.undo(ctx, tx, arg)
 }
 
-// note inserts the step's row with the given state, and returns "". If the row already exists, note returns its state
-// instead.
+// insertState inserts the step's row with the given state, and returns "". If the row already exists, insertState
+// returns the state of that row instead.
 func (s step[T]) note(ctx context.Context, tx *sql.Tx, arg T, state string) (string, error) {
 	_, failure := tx.ExecContext(ctx,
 		"INSERT INTO saga_step (order_number, operation, state) VALUES (?, ?, ?)", s.order(arg), s.operation, state)
 	if failure == nil {
 		return "", nil
 	}
+	// The usual cause is a duplicate key. If there is no such row, the INSERT has failed for another reason.
 	var there string
 	err := tx.QueryRowContext(ctx,
 		"SELECT state FROM saga_step WHERE order_number = ? AND operation = ?", s.order(arg), s.operation).Scan(&there)

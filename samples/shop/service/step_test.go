@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// shelf is a stock service's database with ten lamps.
+// openStockDB opens a database for the stock service, and puts ten lamps in stock.
 func shelf(t *testing.T, driver, dsn string) *sql.DB {
 	t.Helper()
 	db, err := sql.Open(driver, dsn)
@@ -38,7 +38,7 @@ var shelves = map[string]func(t *testing.T) *sql.DB{
 	"mariadb": func(t *testing.T) *sql.DB { return shelf(t, "mysql", testenv.MariaDB(t)) },
 }
 
-// Calls and what undoes them come repeated, in any order, and alone.
+// A step and its compensation may be repeated, may arrive in any order, and may each arrive without the other.
 func TestASagasCallsInAnyOrder(t *testing.T) {
 	take, putBack := "take", "putBack"
 	for name, open := range shelves {
@@ -77,7 +77,7 @@ func TestASagasCallsInAnyOrder(t *testing.T) {
 	}
 }
 
-// A refusal leaves nothing behind: the order may be placed when there are lamps.
+// A refused step leaves no row in saga_step, so the same order can be placed later, when there are enough lamps.
 func TestARefusalIsNoStep(t *testing.T) {
 	for name, open := range shelves {
 		t.Run(name, func(t *testing.T) {
@@ -93,8 +93,7 @@ func TestARefusalIsNoStep(t *testing.T) {
 	}
 }
 
-// Calls that come at the same time may fail, and are repeated until they do not; the
-// lamps are taken once, and put back once.
+// Concurrent calls may fail, and are retried until they succeed. The lamps must be taken once, and put back once.
 func TestASagasCallsAtTheSameTime(t *testing.T) {
 	for name, open := range shelves {
 		t.Run(name, func(t *testing.T) {

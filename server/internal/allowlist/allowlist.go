@@ -57,6 +57,7 @@ func (l List) Check(target string) error {
 
 var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
+// parseURL validates an entry of the list or a target URL, and converts it to the form in which they are compared.
 func parse(text string) (prefix, error) {
 	if len(text) > maxURL {
 		return prefix{}, fmt.Errorf("the URL has %d bytes, at most %d are allowed", len(text), maxURL)
@@ -79,7 +80,7 @@ func parse(text string) (prefix, error) {
 	return prefix{u.Scheme, strings.ToLower(u.Hostname()), port, strings.TrimSuffix(u.Path, "/") + "/"}, nil
 }
 
-// only reports whether text has nothing but the unreserved characters of RFC 3986 and those of extra.
+// hasOnlyChars reports whether text consists only of the unreserved characters of RFC 3986 and the characters in extra.
 func only(text, extra string) bool {
 	return !strings.ContainsFunc(text, func(r rune) bool {
 		alphanumeric := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// habitsPerGeneration is the size limit of each generation of the aging maps in habits. It keeps each map to a few
-	// megabytes.
+	// entriesPerGeneration is the size limit of each generation of the aging maps in savePredictor. It keeps each map
+	// to a few megabytes.
 	habitsPerGeneration = 1 << 16
 	// maxCountedReads is the number of reads at which a row's read and save counts are halved, so that they describe
 	// its last 32 to 64 reads.
@@ -27,9 +27,9 @@ const (
 	maxQueuedRows = 500
 )
 
-// habits predicts which reads will be followed by a "save", an overwrite of the row by the same transaction. Of several
-// concurrent transactions that load and save one row, all but one would be refused. So such readers are asked to
-// reserve the row and queue for it. A wrong prediction costs a wait or a retry, but never loses an update.
+// savePredictor predicts which reads will be followed by a "save", an overwrite of the row by the same transaction. Of
+// several concurrent transactions that load and save one row, all but one would be refused. So such readers are asked
+// to reserve the row and queue for it. A wrong prediction costs a wait or a retry, but never loses an update.
 type habits struct {
 	// counts is keyed by a hash of row and query. So a query that only lists a row does not queue because another query
 	// loads and saves it. An ORM sends the same query text for many purposes, so each read is also counted under a
@@ -40,8 +40,10 @@ type habits struct {
 	refusals aging.Map[refusal, bool]
 }
 
+// saveCounts holds how often a row was recently read by a query, and how often it was then saved.
 type counts struct{ reads, saves, readsSinceSave int32 }
 
+// refusal identifies a row that a transaction was not allowed to overwrite.
 type refusal struct {
 	transaction int64
 	row         uint64
@@ -72,7 +74,8 @@ func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 	return rows
 }
 
-// habit holds the two keys in habits.counts under which a read is counted: without and with the transaction's name.
+// countKeys holds the two keys in savePredictor.counts under which a read is counted: without and with the
+// transaction's name.
 type habit struct{ anyName, ownName uint64 }
 
 func habitOf(key rowKey, query, name string) habit {

@@ -93,14 +93,14 @@ type column struct {
 	// value is the fingerprint of the value that the transaction read last, or has written since.
 	value uint64
 	// written is the fingerprint of the transaction's own last write, if that write started from the value that it
-	// knew. Otherwise it is unseen.
+	// knew. Otherwise it is unseenValue.
 	written uint64
 	// locked means that a SELECT … FOR UPDATE has returned the column, so the row's lock protects it.
 	locked bool
 	// varied means that the transaction has also read an older, different value, which the application may still hold.
 	varied bool
 	// refused means that an overwrite of the row was refused. The application then knows that it must load the row
-	// again, so the next read does not set varied.
+	// again, so the next read does not set sawOtherValue.
 	refused bool
 }
 
@@ -111,7 +111,7 @@ func New(now int64, maxBytes int) *Memory {
 }
 
 // Remember records the result of a query. The caller must have verified that the values are committed, unless the query
-// has locked its rows. turn is the time at which the transaction's reservation of these rows was granted, or 0.
+// has locked its rows. grantedAt is the time at which the transaction's reservation of these rows was granted, or 0.
 func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 	if m.incomplete(c.Transaction) {
 		return
@@ -127,7 +127,7 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 	before := t.bytes
 	for _, table := range read.Tables {
 		m.noteTable(t, table.Table)
-		for _, values := range table.Rows {
+		for _, values := range table.Rows { // values has the row's fingerprint, followed by the fingerprints of its columns.
 			key, r := find(t.rows, c, values[0])
 			if r == nil {
 				r = &row{query: read.Query, readAfter: readAfter, habit: habitOf(key, read.Query, c.Name), columns: make([]column, 0, len(table.Columns))}

@@ -27,7 +27,8 @@ func write(row, before, after uint64, overwrites bool) ext.CheckWrites {
 
 var stale, lost = &ext.StaleWrite{Column: "n", Query: "load"}, &ext.StaleWrite{}
 
-// The model knows for each transaction whether a row has changed since it first read it. Each write gives a new value.
+// The test's model tracks, for each transaction, whether a row has changed since the transaction first read it. Each
+// write stores a new value.
 func TestAnOverwriteIsRefusedExactlyIfItsRowHasChanged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limit := rapid.SampledFrom([]int{4000, 8000, 1 << 20}).Draw(t, "limit")
@@ -108,8 +109,8 @@ func TestRowsBelongToTheirDatabaseUnderAllItsNames(t *testing.T) {
 	require.Nil(t, m.CheckWrites(Caller{Transaction: 1, Resources: []string{"other"}}, write(1, 7, 8, true)))
 }
 
-// Transaction 1 gets its turn at 5, reads 5 and later 6, and saves the row. The second value may come from its own
-// trigger, unless another transaction has written since the turn.
+// Transaction 1 is granted the row at time 5, reads the values 5 and then 6, and saves the row. The second value may
+// come from its own trigger, so the save is refused only if another transaction has written the row since the grant.
 func TestAQueuedReadCountsWritersFromItsTurn(t *testing.T) {
 	for otherWroteAt, refused := range map[int64]bool{4: false, 6: true} {
 		m := New(0, 1<<20)
@@ -127,7 +128,7 @@ func TestReadersQueueWhileAQuarterOfThemSave(t *testing.T) {
 		m := New(0, 1<<20)
 		for n := int64(1); n <= 300; n++ {
 			m.Remember(tx(n), read(1, 5), n)
-			if n <= 100 || n%readsPerSave == 0 { // the habit changes
+			if n <= 100 || n%readsPerSave == 0 { // The first 100 readers all save, and later only some do.
 				require.Nil(t, m.CheckWrites(tx(n), write(1, 5, 5, true)))
 			}
 			m.End(n)
@@ -139,7 +140,7 @@ func TestReadersQueueWhileAQuarterOfThemSave(t *testing.T) {
 	}
 }
 
-// visit runs a transaction that reads a row, and reports whether it had to queue.
+// visit runs a transaction that reads a row and optionally saves it. It reports whether the transaction had to queue.
 func visit(t *testing.T, m *Memory, number int64, name string, saves bool) bool {
 	c := tx(number)
 	c.Name = name

@@ -50,13 +50,12 @@ func New(path string, keepFree int64, logger *slog.Logger) archive.Store {
 	return f
 }
 
-// use implements archive.Table.Use. After an error it closes the database, so that the next call reopens it. It also
-// renames a corrupt file, and deletes a large file if the disk is full.
+// use implements archive.Table.Use. It opens the database if necessary, and passes any error to handleError.
 func (f *file) use(ctx context.Context, do func(context.Context, *sql.DB) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	// If a query were cancelled, database/sql would replace the connection by one on which setup has not run.
+	// If a query were cancelled, database/sql would replace the connection by one on which setupSQL has not run.
 	ctx = context.WithoutCancel(ctx)
 	err := f.open(ctx)
 	if err == nil {
@@ -78,6 +77,8 @@ func (f *file) use(ctx context.Context, do func(context.Context, *sql.DB) error)
 	return fmt.Errorf("%s: %w", f.path, err)
 }
 
+// hasCode reports whether err is a SQLite error with the given primary result code, which is the low byte of the
+// extended code.
 func hasCode(err error, code int) bool {
 	var e *sqlite.Error
 	return errors.As(err, &e) && e.Code()&0xff == code

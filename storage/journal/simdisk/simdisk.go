@@ -25,8 +25,7 @@ type Disk struct {
 	files map[string]*content
 	// removed holds the deleted files, which may reappear after a crash.
 	removed map[string]*content
-	// opens counts the calls of Kill and Crash. A file handle works only as long as this count has the value it had
-	// when the file was opened.
+	// generation counts the calls of Kill and Crash. A file handle works only in the generation in which it was opened.
 	opens int
 	// Fail, if set, is called before each operation ("create", "remove", "write" or "sync"). If it returns an error,
 	// the operation fails with that error. A failed write is still carried out in part.
@@ -39,11 +38,11 @@ type Disk struct {
 type content struct {
 	// durable is the data that survives a crash.
 	durable []byte
-	// now is the data that reads return, including unsynced writes.
+	// cached is the data that reads return, including unsynced writes.
 	now []byte
-	// dirty holds the numbers of the sectors in which now may differ from durable. The value is true if the next sync
-	// will write the sector. It is false if a failed sync has dropped the sector: later syncs assume that it is already
-	// written, and skip it.
+	// dirty holds the numbers of the sectors in which cached may differ from durable. The value is true if the next
+	// sync will write the sector. It is false if a failed sync has dropped the sector: later syncs assume that it is
+	// already written, and skip it.
 	dirty map[int]bool
 }
 
@@ -149,7 +148,7 @@ type file struct {
 	disk    *Disk
 	name    string
 	content *content
-	// opened is the value of disk.opens when the file was opened.
+	// generation is the value of disk.generation when the file was opened.
 	opened int
 	closed bool
 }

@@ -43,7 +43,7 @@ func onlyLong(t *testing.T) {
 	}
 }
 
-// bank is a database with accounts, its coordinator, and the books that the test keeps beside it.
+// bank is a database with accounts, its coordinator, and the balances that the test expects.
 type bank struct {
 	t      *testing.T
 	driver string
@@ -52,12 +52,13 @@ type bank struct {
 	mu       sync.Mutex
 	balances map[int]int
 	entries  int
-	// committed and refused count the transfers that have ended as planned, and failures has the errors of the others.
+	// committed and refused count the transfers that ended as planned. failures holds the errors of all other
+	// transfers.
 	committed, refused int
 	failures           []error
 }
 
-// newBank creates the tables through the first DSN, and waits until they can be seen through the others.
+// newBank creates the tables through the first DSN, and waits until they are visible through the other DSNs.
 func newBank(t *testing.T, driver string, dsns ...string) *bank {
 	b := &bank{t: t, driver: driver, api: &operator.Client{Server: servertest.Start(t)}, balances: map[int]int{}}
 	db := b.plain(dsns[0])
@@ -104,7 +105,7 @@ func (b *bank) open(application string, cfg datasource.Config) service {
 	return service{c.TM(), db}
 }
 
-// book changes a balance and records that, in one local transaction.
+// book changes a balance and inserts an entry for the change, in one local transaction.
 func (s service) book(ctx context.Context, account, amount int) error {
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -125,7 +126,7 @@ var errRefused = errors.New("the transfer is refused")
 // transfer books the two halves of a transfer through two services. One transfer in three is then rolled back.
 func (b *bank) transfer(first, second service) {
 	low := rand.IntN(accounts - 1)
-	high := low + 1 + rand.IntN(accounts-1-low) // in the order of their keys, so that transfers do not deadlock
+	high := low + 1 + rand.IntN(accounts-1-low) // accounts are changed in key order, so that transfers do not deadlock
 	amount := 1 + rand.IntN(50)
 	refuse := rand.IntN(3) == 0
 	err := first.tm.Run(b.t.Context(), tm.Options{Name: "transfer", Retries: 20}, func(ctx context.Context) error {
@@ -155,7 +156,8 @@ func (b *bank) transfer(first, second service) {
 	}
 }
 
-// round runs concurrent transfers, each between two random services. halfway, if not nil, is called among them.
+// round runs concurrent transfers, each through two random services. If halfway is not nil, it is called after half of
+// the transfers have started.
 func (b *bank) round(halfway func(), services ...service) {
 	next := make(chan struct{})
 	var running sync.WaitGroup
@@ -204,7 +206,7 @@ func (b *bank) checkBooks(dsns ...string) {
 	}
 }
 
-// hazards returns the kinds that the coordinator has recorded, and that fail qiao doctor.
+// hazards returns the kinds of the coordinator's active hazards, which make "qiao doctor" fail.
 func (b *bank) hazards() (kinds []string) {
 	overview, err := b.api.Overview(b.t.Context())
 	require.NoError(b.t, err)

@@ -24,10 +24,10 @@ import (
 
 const commonName = "jdbc:mysql://bank:3306/bank"
 
-// cluster is a database with two nodes that take writes.
+// cluster is a database with two nodes that accept writes.
 type cluster struct {
 	dsns []string
-	// syncedReads is the DSN parameter that the manual advises.
+	// syncedReads is the DSN parameter that the manual recommends.
 	syncedReads string
 }
 
@@ -83,7 +83,8 @@ func (c cluster) transfers(t *testing.T, resourceID string, hazards []string) {
 	require.Equal(t, hazards, b.hazards())
 }
 
-// conflicts has plain writers at one node race global transactions at the other, which lose at any step.
+// conflicts makes plain writers at one node race against global transactions at the other. A global transaction can
+// lose the race at any step.
 func (c cluster) conflicts(t *testing.T) {
 	b := c.empty(t)
 	s := b.open("east", datasource.Config{DSN: c.dsns[0]})
@@ -159,7 +160,8 @@ func (c cluster) awaitBalance(b *bank, want int) {
 	}, patience, 20*time.Millisecond)
 }
 
-// abortedByApplier has the other node change a row that is locked at this one, which then gives up its own transaction.
+// abortedByApplier makes the other node change a row that a transaction has locked at this node. This node then aborts
+// its own transaction.
 func (c cluster) abortedByApplier(t *testing.T, statement string) {
 	b := c.empty(t)
 	_ = c.loseOnce(b, datasource.AT, func(ctx context.Context, tx *sql.Tx) error {
@@ -173,7 +175,8 @@ func (c cluster) abortedByApplier(t *testing.T, statement string) {
 	})
 }
 
-// failedCertification holds up the first member's applier, so that the member learns of a conflict only from the group.
+// failedCertification blocks the first member's applier, so that the member learns of a conflict only from the group's
+// certification.
 func (c cluster) failedCertification(t *testing.T, mode datasource.Mode) error {
 	b := c.empty(t)
 	near := b.plain(c.dsns[0])
@@ -206,7 +209,7 @@ func (c cluster) failedCertification(t *testing.T, mode datasource.Mode) error {
 	return lost
 }
 
-// The manual advises a name of its own for a read replica.
+// The manual recommends a separate resource name for a read replica.
 func TestAReplicationGroupWithOneWriter(t *testing.T) {
 	onlyLong(t)
 	dsns := testenv.MySQLGroup(t, 2, false)

@@ -26,7 +26,7 @@ import (
 
 var long = flag.Bool("long", false, "run the tests that make topologies runs")
 
-// patience ends a test that hangs.
+// patience is the timeout after which a hanging test fails.
 const patience = 3 * time.Minute
 
 func requireLong(t *testing.T) {
@@ -133,7 +133,7 @@ func (b *bank) awaitCommits() {
 	b.longestPause = 0
 }
 
-// awaitReady returns when /ready of each coordinator has answered with the status, and a body that has the text.
+// awaitReady waits until /ready of each coordinator responds with the status, and with a body that contains text.
 func (b *bank) awaitReady(status int, text string) {
 	b.t.Helper()
 	for _, coordinator := range b.coordinators {
@@ -156,7 +156,8 @@ func get(c *assert.CollectT, url string) (status int, body string) {
 	return response.StatusCode, string(text)
 }
 
-// audit stops the transfers. It requires that each one ends up in both ledgers or in neither, as its caller was told.
+// audit stops the transfers. Each transfer must end up in both ledgers or in neither, in agreement with the result that
+// its caller got.
 func (b *bank) audit() {
 	b.t.Helper()
 	b.stop()

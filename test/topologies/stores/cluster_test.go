@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The store's shard of a cluster of three has one replica. The two change places on command, and then the primary dies.
+// In a Redis cluster of three shards, the store's shard has one replica. The primary and the replica swap roles on
+// command, and then the new primary dies.
 func TestRedisCluster(t *testing.T) {
 	requireLong(t)
 	start := func(t testing.TB, options ...string) *testenv.RedisServer {

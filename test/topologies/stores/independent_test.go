@@ -25,7 +25,7 @@ import (
 
 const independent = "independent coordinators"
 
-// connect returns a service with preset 2 that lists the servers, and its log.
+// connect returns a service with preset 2 that is configured with the servers' addresses, and the service's log.
 func connect(t *testing.T, servers ...*testenv.Coordinator) (*qiao.App, *syncbuf.Buffer) {
 	t.Helper()
 	log := new(syncbuf.Buffer)
@@ -80,8 +80,8 @@ func TestIndependentCoordinatorsAreRefused(t *testing.T) {
 	}
 }
 
-// awaitEach returns when each server has begun a transaction of the service. Under preset 2, a node that connects after
-// another gets none until the two have been compared.
+// awaitEach waits until each server has begun a transaction for the service. Under preset 2, a node that connects after
+// another node gets no transaction until the client has compared the identities of the two.
 func awaitEach(t *testing.T, app *qiao.App, servers ...*testenv.Coordinator) {
 	t.Helper()
 	used := make(map[string]bool)
@@ -101,7 +101,7 @@ func TestServersOnOneStoreAreOneCoordinator(t *testing.T) {
 	app, log := connect(t, servers...)
 	awaitEach(t, app, servers...)
 
-	// The restarted server finds no trace of the other.
+	// After FLUSHALL, the restarted server finds no trace of the other server in the store.
 	servers[0].Stop()
 	redis.Do(t, "FLUSHALL")
 	servers[0].Restart()
@@ -109,7 +109,7 @@ func TestServersOnOneStoreAreOneCoordinator(t *testing.T) {
 	require.NotContains(t, log.String(), independent)
 }
 
-// A client stays open while its servers move from one store to another, under their addresses.
+// A client stays open while its servers move from one store to another, and keep their addresses.
 func TestAMoveToAnotherStoreIsNoSecondCoordinator(t *testing.T) {
 	requireLong(t)
 	oldFlags := testenv.Redis(t).StoreFlags()
@@ -138,7 +138,7 @@ func TestTheNodesOfAClusterAreOneCoordinator(t *testing.T) {
 	require.NotContains(t, log.String(), independent)
 }
 
-// identify asks a node for its coordinator until it can tell.
+// identify asks a node which coordinator it belongs to, and repeats the question until the node knows.
 func identify(t *testing.T, node *testenv.Coordinator) (identity ext.Identified) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {

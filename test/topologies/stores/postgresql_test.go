@@ -14,7 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// The URL names a primary and its synchronous standby, as for Patroni. The test promotes the standby in Patroni's place.
+// The URL names a primary and its synchronous standby, as in a Patroni setup. The test promotes the standby, as Patroni
+// would.
 func TestPostgreSQLPromotion(t *testing.T) {
 	requireLong(t)
 	for name, test := range map[string]struct {

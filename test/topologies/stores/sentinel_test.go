@@ -45,14 +45,14 @@ func (g *sentinelGroup) primary() *testenv.RedisServer {
 	return g.nodes[slices.IndexFunc(g.nodes, func(n *testenv.RedisServer) bool { return strings.Contains(info, "address="+n.Addr()+",") })]
 }
 
-// awaitSuccessor returns the next primary when the sentinels have promoted it.
+// awaitSuccessor waits until the sentinels have promoted a new primary, and returns it.
 func (g *sentinelGroup) awaitSuccessor(old *testenv.RedisServer) *testenv.RedisServer {
 	g.t.Helper()
 	require.Eventually(g.t, func() bool { return g.primary() != old }, patience, 10*time.Millisecond)
 	return g.primary()
 }
 
-// failOver has the sentinels replace a healthy primary, and returns when that has become a replica.
+// failOver makes the sentinels replace a healthy primary, and waits until the old primary has become a replica.
 func (g *sentinelGroup) failOver() {
 	g.t.Helper()
 	old := g.primary()
@@ -72,8 +72,8 @@ func TestSentinelPlannedFailOver(t *testing.T) {
 	b.audit()
 }
 
-// The primary's machine has a sentinel too. A killed process refuses connections, and a frozen one leaves them open, as a
-// machine does that has lost its network.
+// The primary fails together with one sentinel, as if both ran on one machine. A killed process refuses connections. A
+// frozen process leaves them open, like a machine that has lost its network.
 func TestSentinelPrimaryDies(t *testing.T) {
 	requireLong(t)
 	for name, fault := range map[string]struct{ begin, end func(*testenv.RedisServer) }{
@@ -89,7 +89,7 @@ func TestSentinelPrimaryDies(t *testing.T) {
 			g.awaitSuccessor(old)
 			b.awaitCommits()
 
-			fault.end(old) // it takes itself for the primary
+			fault.end(old) // the old primary still believes that it is the primary
 			fault.end(g.sentinels[2])
 			old.Await(t, "INFO replication", "master_link_status:up")
 			b.awaitCommits()
@@ -98,7 +98,7 @@ func TestSentinelPrimaryDies(t *testing.T) {
 	}
 }
 
-// Commits go on without one replica, and stop without both.
+// Commits continue while one replica is down, and stop while both are down.
 func TestSentinelReplicasDie(t *testing.T) {
 	requireLong(t)
 	g := startSentinelGroup(t)
@@ -114,7 +114,8 @@ func TestSentinelReplicasDie(t *testing.T) {
 	b.audit()
 }
 
-// A replica that has missed acknowledged writes returns as the primary dies. The sentinels prefer the other one.
+// A replica that has missed acknowledged writes returns just as the primary dies. The sentinels must promote the
+// up-to-date replica.
 func TestSentinelStaleReplicaReturns(t *testing.T) {
 	requireLong(t)
 	g := startSentinelGroup(t)
@@ -124,7 +125,7 @@ func TestSentinelStaleReplicaReturns(t *testing.T) {
 	current := g.nodes[2]
 	stale.Freeze()
 	b.awaitCommits()
-	old.Do(t, "CLIENT KILL TYPE replica") // or the frozen replica would find the writes in its socket
+	old.Do(t, "CLIENT KILL TYPE replica") // otherwise the frozen replica would find the writes in its socket buffer
 	b.awaitCommits()
 	old.Kill()
 	stale.Thaw()
@@ -133,7 +134,8 @@ func TestSentinelStaleReplicaReturns(t *testing.T) {
 	b.audit()
 }
 
-// A fixed number of replicas is safe if it is all of them, but the death of any node stops commits until it is back.
+// Waiting for a fixed number of replicas is safe if the number includes all replicas. But the failure of any node then
+// stops commits until the node is back.
 func TestSentinelWithAFixedNumber(t *testing.T) {
 	requireLong(t)
 	g := startSentinelGroup(t)

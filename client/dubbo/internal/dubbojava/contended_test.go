@@ -13,26 +13,27 @@ import (
 )
 
 const (
-	// longHold is longer than Dubbo's default time-out, and shorter than the default of qiao.lock-wait.
+	// longHold is longer than Dubbo's default timeout, and shorter than the default of qiao.lock-wait.
 	longHold = 1500 * time.Millisecond
 	// seataPolling is how long Seata's client polls for a lock by default: 30 times, 10 ms apart.
 	seataPolling = 300 * time.Millisecond
-	// These suffixes of an address replace the default time-out of an impatient call: 1 s over Dubbo, and 3 s over Triple.
-	// The call keeps its default retries.
+	// These address suffixes replace the default timeout of an impatient call, which is 1 s over Dubbo and 3 s over
+	// Triple. The call keeps its default retries.
 	oneSecond    = "?timeout=1000"
 	twoSeconds   = "?timeout=2000"
 	threeSeconds = "?timeout=3000"
-	// opaqueHTTP makes Java call itself with a RestTemplate whose time-out the starter cannot learn.
+	// opaqueHTTP makes Java call itself with a RestTemplate whose timeout is hidden from the starter.
 	opaqueHTTP = "opaque+" + javaHTTP
 )
 
-// namedCase is a purchase with a known result.
+// namedCase is a purchase together with its expected result.
 type namedCase struct {
 	purchase
 	want expectation
 }
 
-// expectation describes the result of a purchase. Right books are always expected.
+// expectation describes the expected result of a purchase. In addition, the data must always be consistent (see
+// booksAreRight).
 type expectation struct {
 	text string
 	met  func(*trial) bool
@@ -66,14 +67,15 @@ func only(first func(at site) step) func(site) []step {
 	return func(at site) []step { return []step{first(at)} }
 }
 
-// route is a way from the start of a purchase to the service that takes the given steps.
+// route is a chain of calls from the start of a purchase to the service that executes the given steps.
 type route struct {
 	name    string
 	manager *tm.Manager
 	first   func(steps ...step) step
 }
 
-// debitsOver returns a case for each route, in which the service at its end debits a row that is held for a time.
+// debitsOver returns one case for each route. In each case, the last service of the route debits a row that another
+// transaction keeps locked for the duration hold.
 func debitsOver(routes []route, title string, hold time.Duration, want expectation) (cases []namedCase) {
 	for _, r := range routes {
 		steps := only(func(at site) step { return r.first(at.debit) })
@@ -82,7 +84,8 @@ func debitsOver(routes []route, title string, hold time.Duration, want expectati
 	return cases
 }
 
-// patientCall and impatientCall return the first step of a route on which Java begins and calls an address.
+// patientCall and impatientCall return the first step of a route on which Java begins the transaction and calls
+// address. A patient call has a long timeout, and an impatient call has Dubbo's defaults.
 func patientCall(address string) func(...step) step {
 	return func(steps ...step) step { return ordered(call(address, steps...)) }
 }
@@ -91,7 +94,7 @@ func impatientCall(address string) func(...step) step {
 	return func(steps ...step) step { return ordered(impatient(call(address, steps...))) }
 }
 
-// goCall returns the first step of a route on which Go calls an address. A time-out of 0 means none.
+// goCall returns the first step of a route on which Go calls an address. A timeout of 0 means no timeout.
 func goCall(address string, timeout time.Duration) func(...step) step {
 	return func(steps ...step) step { return within(timeout, call(address, steps...)) }
 }
@@ -108,11 +111,11 @@ func (s *withStarter) testContended(t *testing.T) {
 	))
 }
 
-// testContendedAndChecked needs a service with qiao.checked.
+// testContendedAndChecked tests contention in checked transactions. The Java service must run with qiao.checked.
 func (s *withStarter) testContendedAndChecked(t *testing.T) {
 	s.openShop(t).expectAll(t, true, slices.Concat(
 		debitsOver([]route{{"Dubbo", nil, impatientCall(firstJava.dubbo)}}, "default time-out", longHold, givesUpBetween(seataPolling, dubboTimeout)),
-		// A checked transaction refuses a double write, so it may queue although the time-out is unknown.
+		// A checked transaction refuses to commit a double write, so it may queue although the timeout is unknown.
 		debitsOver([]route{{"RestTemplate", nil, patientCall(opaqueHTTP)}}, "unknown time-out", longHold, succeeds),
 		debitsOver([]route{{"RestTemplate", nil, func(steps ...step) step {
 			attempt := impatient(call(opaqueHTTP, steps...))
@@ -121,8 +124,9 @@ func (s *withStarter) testContendedAndChecked(t *testing.T) {
 	))
 }
 
-// doubleWriteCases took two or three items when every statement queued for 3 s, whatever its caller's time-out was.
-// Even then the books were sometimes right, if the commit overtook an attempt. So these cases expect a single attempt.
+// doubleWriteCases returns purchases that would take two or three items if every statement queued for 3 s regardless of
+// its caller's timeout. The data could still be consistent by chance, if the commit overtook an attempt. So these cases
+// also expect a single attempt.
 func doubleWriteCases() []namedCase {
 	return slices.Concat(
 		debitsOver([]route{
@@ -139,8 +143,8 @@ func doubleWriteCases() []namedCase {
 	)
 }
 
-// limitedWaitCases check that a wait ends in time for the reply. With a time-out of 1 s, a statement queues for 500 ms,
-// and Seata then polls for half of the time that is left for the reply.
+// limitedWaitCases returns cases that check that a lock wait ends early enough for the reply to arrive in time. With a
+// timeout of 1 s, a statement queues for 500 ms, and Seata then polls for half of the time that is left for the reply.
 func (s *withStarter) limitedWaitCases() []namedCase {
 	known := []route{
 		{"Dubbo", nil, impatientCall(firstJava.dubbo)},
@@ -153,7 +157,7 @@ func (s *withStarter) limitedWaitCases() []namedCase {
 		{"Go over Triple", s.by.plain, goCall(firstJava.triple, time.Second)},
 		{"the provider begins", nil, providerBegins(firstJava.dubbo)},
 	}
-	// The reply passes two services, for which a time-out of 1 s leaves too little time on a busy machine.
+	// The reply passes through two services. On a busy machine, a timeout of 1 s is too short for that.
 	passedOn := route{"passed on by a patient call", nil, func(steps ...step) step {
 		return impatientCall(firstJava.dubbo + threeSeconds)(call(firstJava.triple, steps...))
 	}}
@@ -177,7 +181,8 @@ func pollingOnce(first func(...step) step) func(...step) step {
 	}
 }
 
-// patientCallerCases check that the queue still serves its purpose. Seata alone would fail after 300 ms.
+// patientCallerCases returns cases that check that a caller with a long timeout still gets its row from the lock queue.
+// Seata alone would fail after 300 ms.
 func (s *withStarter) patientCallerCases() []namedCase {
 	return debitsOver([]route{
 		{"the initiator", nil, ordered},
@@ -190,14 +195,14 @@ func (s *withStarter) patientCallerCases() []namedCase {
 	}, "a patient caller gets its row", longHold, succeeds)
 }
 
-// abandonedAttemptCases hold up the first attempt until its caller has timed out. The transaction is still open when that
-// attempt tries to write.
+// abandonedAttemptCases returns cases that delay the first attempt until its caller has timed out. The transaction is
+// still open when that attempt tries to write.
 func abandonedAttemptCases() (cases []namedCase) {
 	want := expectation{"succeed although a debit fails", func(tr *trial) bool {
 		return tr.err == nil && slices.ContainsFunc(tr.reports(), func(d debitReport) bool { return d.err != "" })
 	}}
 	for _, address := range []string{firstJava.dubbo, firstJava.triple + oneSecond, "retryingfeign+" + javaHTTP} {
-		// Triple does not always retry after a time-out, so the call also has a fallback.
+		// Triple does not always retry after a timeout, so the call also has a fallback.
 		steps := func(at site) []step {
 			return []step{ordered(orElse(impatient(call(address, at.debit)), at.sell), at.awaitDebits)}
 		}
@@ -206,8 +211,8 @@ func abandonedAttemptCases() (cases []namedCase) {
 	return cases
 }
 
-// lateReplyCases have a time-out of 2 s. They get their row after 0.7 s, and then work for 1.5 s. So the reply is
-// late only because of the queue.
+// lateReplyCases returns cases with a timeout of 2 s. They get their row after 0.7 s, and then work for 1.5 s. So the
+// reply is late only because of the wait in the lock queue.
 func (s *withStarter) lateReplyCases() (cases []namedCase) {
 	const hold = 700 * time.Millisecond
 	slow := work(1500 * time.Millisecond)
@@ -229,7 +234,7 @@ func (s *withStarter) lateReplyCases() (cases []namedCase) {
 	add("a timely reply is not rolled back", nil, succeeds,
 		func(at site) []step { return []step{ordered(impatient(call(dubbo, at.debit)), slow)} })
 
-	// The retry has to wait for the first attempt's rollback and then work, so this case has a longer time-out.
+	// The retry has to wait for the first attempt's rollback and then work, so this case has a longer timeout.
 	cases = append(cases, namedCase{purchase{
 		name: "a late reply: the provider begins", hold: 1600 * time.Millisecond,
 		steps: only(func(at site) step { return providerBegins(firstJava.dubbo+threeSeconds)(at.debit, slow) }),
@@ -242,9 +247,9 @@ func (s *withStarter) lateReplyCases() (cases []namedCase) {
 	}, rolledBack})
 }
 
-// expectAll plays the cases. On a busy machine a time-out can strike any call, and a wait can last longer than its limit.
-// So a case that misses its expectation is played again, with fewer others beside it. If the transactions are
-// checked, no load excuses wrong books.
+// expectAll runs the cases and checks their expectations. On a busy machine, any call can time out, and a wait can
+// exceed its limit. So a case that misses its expectation is run again, with less concurrency. If the transactions are
+// checked, inconsistent data fails the test regardless of the load.
 func (s *shop) expectAll(t *testing.T, checked bool, cases []namedCase) {
 	const plays = 8
 	s.warmUp(t, firstJava)
@@ -274,7 +279,7 @@ func (s *shop) expectAll(t *testing.T, checked bool, cases []namedCase) {
 	}
 }
 
-// warmUp makes a Java service load its classes and open its connections, which takes longer than a time-out.
+// warmUp makes a Java service load its classes and open its connections, which takes longer than a call's timeout.
 func (s *shop) warmUp(t *testing.T, java service) {
 	var trials []*trial
 	for _, to := range []service{java, serviceAt(s.goHTTP, goPorts)} {

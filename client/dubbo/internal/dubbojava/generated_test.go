@@ -26,7 +26,8 @@ var (
 )
 
 const (
-	// seataAloneVariable and flagsVariable hand the class path without the starter, and the flags, over to the namespace.
+	// These environment variables pass settings to the test process in the network namespace: the class path without
+	// the starter, and the command-line flags.
 	seataAloneVariable = "QIAO_TEST_DUBBO_SEATA_ALONE"
 	flagsVariable      = "QIAO_TEST_DUBBO_FLAGS"
 )
@@ -34,8 +35,8 @@ const (
 // seataAlone is a second Java service, which differs from the first only in that it lacks the starter.
 var seataAlone = serviceAt("http://127.0.0.1:8081", map[string]int{"dubbo": 20882, "tri": 50053})
 
-// Adding the starter must never make the books wrong where Seata alone keeps them right. Each generated purchase is played
-// on both Java services at the same time, so that both plays meet the same load.
+// Adding the starter must never make the data inconsistent in a case where it is consistent with Seata alone. Each
+// generated purchase runs on both Java services at the same time, so that both runs have the same load.
 func TestStarterIsNoWorseThanSeataAlone(t *testing.T) {
 	if !testenv.InNamespace() {
 		if !*long {
@@ -73,13 +74,14 @@ func TestStarterIsNoWorseThanSeataAlone(t *testing.T) {
 	t.Logf("of %d purchases, with Seata alone %+v, and with the starter %+v; %d were wrong only with the starter", len(all), alone, starter, len(suspects))
 	shop.replay(t, suspects)
 
-	if len(all) >= 100 { // a few purchases may all be alike
+	if len(all) >= 100 { // In a small sample, all purchases may have the same result.
 		assert.Positive(t, alone.Wrong, "Seata alone has made no mistake, so the purchases are too harmless")
 		assert.Greater(t, starter.Succeeded, len(all)/10, "a starter that fails every purchase would also keep the books right")
 	}
 }
 
-// tally counts the results of purchases. Succeeded and Failed count only those with right books.
+// tally counts the results of purchases. Wrong counts the purchases that left inconsistent data. Succeeded and Failed
+// count the rest.
 type tally struct{ Succeeded, Failed, Wrong int }
 
 func (c *tally) add(tr *trial) {
@@ -93,7 +95,7 @@ func (c *tally) add(tr *trial) {
 	}
 }
 
-// pair has two simultaneous plays of one purchase.
+// pair holds two simultaneous runs of one purchase: with Seata alone, and with the starter.
 type pair struct{ alone, starter *trial }
 
 func (s *shop) playPairs(t *testing.T, all []purchase, concurrentPairs int) (pairs []pair) {
@@ -107,16 +109,17 @@ func (s *shop) playPairs(t *testing.T, all []purchase, concurrentPairs int) (pai
 	return pairs
 }
 
-// suspect is a purchase whose books were wrong only with the starter.
+// suspect is a purchase that left inconsistent data only with the starter.
 type suspect struct {
 	example pair
 	// alone and starter count the results of its replays.
 	alone, starter tally
 }
 
-// replay tells faults of the starter from chance. Work that ends close to a time-out makes the books wrong at random, with
-// or without the starter. So a suspect fails the test if, in 10 replays, the starter is wrong at least 7 times more often
-// than Seata alone. If both are equally likely to be wrong, that happens to at most one suspect in 750.
+// replay repeats the suspects, to distinguish bugs of the starter from chance. Work that ends close to a timeout leaves
+// inconsistent data at random, with or without the starter. So a suspect fails the test only if, in 10 replays, the
+// starter has at least 7 more wrong results than Seata alone. If both are equally likely to be wrong, that happens to
+// at most one suspect in 750.
 func (s *shop) replay(t *testing.T, suspects []*suspect) {
 	const replays, failingLead = 10, 7
 	for played := 1; len(suspects) > 0; played++ {
@@ -151,10 +154,11 @@ func (c *suspect) describe(replays int) string {
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
-// generatePurchase returns the purchase of a seed. To play it alone, give the flags -seed and -purchases=1.
+// generatePurchase returns the purchase for a seed. To run only that purchase, pass the flags -seed and -purchases=1.
 func generatePurchase(seed uint64, by initiators) purchase {
 	r := rand.New(rand.NewPCG(seed, 0))
-	// The holds lie on both sides of Seata's polling, of the queue's limit, and of the first and second time-out.
+	// The hold times lie below and above each of these limits: Seata's polling time, the lock queue's wait limit, and
+	// the first and second timeout.
 	millis := pick(r, 100, 400, 400, 700, 1500, 2500) * (85 + r.IntN(31)) / 100
 	p := purchase{hold: time.Duration(millis) * time.Millisecond, holderRollsBack: r.IntN(3) == 0}
 	initiator := pick(r, "Java", "Java", "Java", "a Dubbo provider", "a Dubbo provider", "Go", "Go", "Go, checked")
@@ -175,8 +179,9 @@ func generatePurchase(seed uint64, by initiators) purchase {
 
 // workInTime returns how long the steps work if the row is free, and whether every call then replies in time.
 //
-// The comparison leaves out other trees. A call that is too slow even without contention writes twice with any client. Seata
-// alone keeps its books right only if it happens to fail first, which no client can match that lets more purchases succeed.
+// The comparison skips trees in which a call is too slow even without contention, because such a call writes twice with
+// any client. Seata alone then keeps the data consistent only if it happens to fail first. A client that lets more
+// purchases succeed cannot match that.
 func workInTime(steps []step) (total time.Duration, ok bool) {
 	const overhead = 100 * time.Millisecond
 	for _, s := range steps {
@@ -192,7 +197,7 @@ func workInTime(steps []step) (total time.Duration, ok bool) {
 	return total, true
 }
 
-// timeoutOf returns the time-out of a generated call.
+// timeoutOf returns the timeout of a generated call.
 func timeoutOf(s step) time.Duration {
 	const tripleTimeout = 3 * time.Second
 	switch {
@@ -259,7 +264,8 @@ func (g treeGenerator) work(millis ...time.Duration) []step {
 	return nil
 }
 
-// call returns a call with a short time-out, or now and then a patient call. Dubbo and Triple retry by themselves in Java.
+// call returns a call with a short timeout, or occasionally a patient call. In Java, Dubbo and Triple retry
+// automatically.
 func (g treeGenerator) call(fromJava bool, depth int) step {
 	toJava := !fromJava || g.IntN(4) > 0
 	to := g.at.golang

@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// testGeneric: sagas call Java without its interfaces. The call is in the transaction,
-// and an exception of Java's has its class.
+// testGeneric checks that sagas can call a Java service without having its interfaces. The call must join the
+// transaction, and a Java exception must keep its class.
 func (w *world) testGeneric(t *testing.T) {
 	const owner = "owner98"
 	for _, over := range []string{constant.DubboProtocol, constant.TriProtocol} {

@@ -10,7 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/client/dubbo/internal/testdubbo"
 )
 
-// providerVariable holds the configuration of a process that is a provider.
+// providerVariable is the environment variable that makes the test binary run as the Go provider. It holds the
+// provider's configuration.
 const providerVariable = "QIAO_TEST_DUBBO_PROVIDER"
 
 func TestMain(m *testing.M) {

@@ -46,33 +46,33 @@ import (
 const (
 	runnerInterface = "qiao.plans.Runner"
 	javaHTTP        = "http://127.0.0.1:8080"
-	// dubboTimeout is the default of Dubbo Java.
+	// dubboTimeout is the default call timeout of Dubbo Java.
 	dubboTimeout = time.Second
 )
 
-// step is a part of a plan, which services in Go and in Java carry out alike.
+// step is one instruction of a plan. The Go and Java services execute steps in the same way.
 type step struct {
 	Op string `json:"op"`
-	// At is an address.
+	// At is the address that the step calls or reports to.
 	At   string `json:"at,omitempty"`
 	Plan string `json:"plan,omitempty"`
-	// Impatient makes Java call with Dubbo's defaults, and over HTTP with the same time-out.
-	// Go then gives up as soon as the callee awaits something.
+	// Impatient makes Java use Dubbo's default timeout and retries, and the same timeout over HTTP. In Go, an impatient
+	// call is cancelled as soon as the called service stalls.
 	Impatient bool `json:"impatient,omitempty"`
 	// Optional ignores a call's failure, as a fallback does.
 	Optional bool `json:"optional,omitempty"`
 	// Fallback is a plan that runs if the call fails.
 	Fallback string `json:"fallback,omitempty"`
-	// Millis is the duration of a step WORK, or the time-out of a call that Go makes.
+	// Millis is the duration of a WORK step, or the timeout of a call that Go makes.
 	Millis int64 `json:"millis,omitempty"`
-	// Item is the item of a step DEBIT or SELL.
+	// Item identifies the item of a DEBIT or SELL step.
 	Item int `json:"item,omitempty"`
 	// LockRetries replaces Seata's default of 30 for a DEBIT in Java.
 	LockRetries int `json:"lockRetries,omitempty"`
 }
 
 func plan(steps ...step) string {
-	text, _ := json.Marshal(append([]step{}, steps...)) // plain values cannot fail
+	text, _ := json.Marshal(append([]step{}, steps...)) // Encoding plain values cannot fail.
 	return string(text)
 }
 
@@ -88,7 +88,7 @@ func impatient(s step) step {
 	return s
 }
 
-// Only Java takes these two.
+// Only Java executes the next two steps.
 func begin(steps ...step) step   { return step{Op: "BEGIN", Plan: plan(steps...)} }
 func suspend(steps ...step) step { return step{Op: "SUSPEND", Plan: plan(steps...)} }
 
@@ -96,16 +96,17 @@ var (
 	// write adds a row to the database that all services share.
 	write = step{Op: "WRITE"}
 	fail  = step{Op: "FAIL"}
-	// Only Go takes the next two. stall holds a handler until a step settle, and stallOnce only the story's first.
+	// Only Go executes the next two steps. stall blocks a handler until the plan's settle step. stallOnce does the
+	// same, but only if no handler of the plan has stalled yet.
 	stall     = step{Op: "STALL"}
 	stallOnce = step{Op: "STALL_ONCE"}
 )
 
-// Runner is the Go side: its services, and the initiators' code.
+// Runner executes plans in Go, both as a service and as the initiator of a transaction.
 type Runner struct {
 	db  *sql.DB
 	web *http.Client
-	// java has the references by address.
+	// java maps addresses to the Dubbo connections to Java services.
 	java map[string]*dubboclient.Connection
 	// running counts the plans that are running, including those whose callers have timed out.
 	running atomic.Int64
@@ -114,13 +115,13 @@ type Runner struct {
 	story *story
 }
 
-// story is the state of one plan.
+// planState is the state that the handlers of one plan share.
 type story struct {
-	// stalled gets a value when a service stalls. released is closed by the first step settle.
+	// stalled receives a value when a service stalls. released is closed by the first settle step.
 	stalled, released chan struct{}
 	release           func()
 	hasStalled        atomic.Bool
-	// handlers is read-locked by Go's, with their filters.
+	// handlers is read-locked while a Go handler or one of its filters is running.
 	handlers sync.RWMutex
 }
 
@@ -148,14 +149,14 @@ func (s *story) stall() {
 	<-s.released
 }
 
-// settle lets the stalled services go on, and waits for Go's.
+// settle releases the stalled services, and waits until all Go handlers have returned.
 func (s *story) settle() {
 	s.release()
 	s.handlers.Lock()
 	defer s.handlers.Unlock()
 }
 
-// Run carries out a plan.
+// Run executes a plan, which is a JSON array of steps.
 func (r *Runner) Run(ctx context.Context, text string) (string, error) {
 	r.running.Add(1)
 	defer r.running.Add(-1)
@@ -174,7 +175,7 @@ func (r *Runner) Run(ctx context.Context, text string) (string, error) {
 func (r *Runner) take(ctx context.Context, s step) (err error) {
 	story := r.current()
 	switch s.Op {
-	case "WRITE": // in spite of a cancellation, like a statement that has already left
+	case "WRITE": // Ignore cancellation, to imitate a statement that has already been sent.
 		_, err = r.db.ExecContext(context.WithoutCancel(ctx), "INSERT INTO work (n) VALUES (1)")
 	case "CALL":
 		err = r.call(ctx, s)
@@ -182,7 +183,7 @@ func (r *Runner) take(ctx context.Context, s step) (err error) {
 			_, err = r.Run(ctx, s.Fallback)
 		}
 	case "WORK":
-		time.Sleep(time.Duration(s.Millis) * time.Millisecond) // it stands for slow business logic
+		time.Sleep(time.Duration(s.Millis) * time.Millisecond) // This simulates slow business logic.
 	case "DEBIT":
 		err = r.debit(ctx, s)
 	case "SELL":
@@ -195,7 +196,8 @@ func (r *Runner) take(ctx context.Context, s step) (err error) {
 		story.stall()
 	case "STALL_ONCE":
 		if !story.hasStalled.Swap(true) {
-			// Go measures the caller's time-out from the request's arrival, so Java's retry can be over before it.
+			// Go measures the caller's timeout from the request's arrival, so Java's retry can finish before that
+			// timeout expires.
 			timedOut := time.After(dubboTimeout)
 			story.stall()
 			<-timedOut
@@ -215,7 +217,7 @@ func (r *Runner) call(ctx context.Context, s step) error {
 		defer cancel()
 	}
 	if conn := r.java[s.At]; conn != nil {
-		// Over Triple, dubbo-go panics if a reply of another type has to take an exception.
+		// The reply has type any, because over Triple, dubbo-go panics if it must store an exception in another type.
 		return conn.CallUnary(ctx, []any{s.Plan}, new(any), "run", dubboclient.WithCallRequestTimeout(timeout))
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -244,7 +246,8 @@ func (r *Runner) call(ctx context.Context, s step) error {
 	return errors.Join(err, response.Body.Close())
 }
 
-// tracking is a Dubbo filter around Qiao's, by which settle knows the running handlers.
+// tracking is a Dubbo filter that runs around Qiao's filters. It records the running handlers, so that settle can wait
+// for them.
 type tracking struct{ runner *Runner }
 
 func (f tracking) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
@@ -261,14 +264,15 @@ func (s *story) enter() (leave func()) {
 	return s.handlers.RUnlock
 }
 
-// neighbours are services in Go and an unmodified one in Java.
+// neighbours is a test environment with Go services and an unmodified Java service, which share a coordinator and a
+// database.
 type neighbours struct {
 	tc     *testenv.Coordinator
 	runner *Runner
 	plain  *sql.DB
 	dsn    string
 	goHTTP string
-	// settle is the step for story.settle, and stallJava is Java's stall.
+	// settle is the step that calls planState.settle. stallJava is the step that stalls a Java handler.
 	settle, stallJava step
 }
 
@@ -292,7 +296,7 @@ func startNeighbours(t *testing.T) *neighbours {
 	return n
 }
 
-// service has the addresses of a service that carries out plans.
+// service holds the addresses of a service that executes plans.
 type service struct{ web, dubbo, triple string }
 
 func serviceAt(web string, ports map[string]int) service {
@@ -318,7 +322,7 @@ func (n *neighbours) startJava(t *testing.T, classpath string, at service, optio
 	}
 }
 
-// open returns a client that lasts as long as t.
+// open returns a coordinator client that is closed when the test ends.
 func (n *neighbours) open(t *testing.T, cfg client.Config) *client.Client {
 	cfg.Addresses = []string{n.tc.Address()}
 	cfg.ApplicationID = "plans-go"
@@ -359,19 +363,19 @@ func (n *neighbours) serveDubbo(t *testing.T) {
 	require.NoError(t, s.RegisterService(n.runner, server.WithInterface(runnerInterface), server.WithFilter("tracking,"+dubbo.ProviderFilters),
 		server.WithSerialization(constant.Hessian2Serialization)))
 	ended := make(chan error, 1)
-	go func() { ended <- s.Serve() }() // until the process ends
+	go func() { ended <- s.Serve() }() // The server runs until the process ends.
 	require.NoError(t, listening(goPorts, ended))
 }
 
-// outcome is what has come of a plan.
+// outcome is the result of executing a plan.
 type outcome struct {
 	committed bool
 	rows      int
-	// hazards has the kinds that were reported, separated by spaces.
+	// hazards lists the kinds of hazards that were reported, separated by spaces.
 	hazards string
 }
 
-// play carries out a plan in a transaction of m, or in none if m is nil.
+// play executes a plan in a transaction that m begins. If m is nil, Go begins no transaction.
 func (n *neighbours) play(t *testing.T, m *tm.Manager, steps ...step) (outcome, error) {
 	s := n.runner.beginStory()
 	before := n.hazards(t)
@@ -394,7 +398,8 @@ func (n *neighbours) play(t *testing.T, m *tm.Manager, steps ...step) (outcome, 
 	return outcome{err == nil, n.rows(t) - rows, strings.Join(kinds, " ")}, err
 }
 
-// awaitPhaseTwo returns when all transactions have ended. The coordinator answers a rollback before that if it is slow.
+// awaitPhaseTwo waits until all transactions have ended. If a rollback is slow, the coordinator replies before it has
+// finished.
 func (n *neighbours) awaitPhaseTwo(t *testing.T) {
 	for deadline := time.Now().Add(patience); n.overview(t).Open > 0; time.Sleep(10 * time.Millisecond) {
 		require.True(t, time.Now().Before(deadline), "a transaction does not end")

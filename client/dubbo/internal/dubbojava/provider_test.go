@@ -52,15 +52,15 @@ const (
 	walletInterface = "qiao.dubbo.Wallet"
 )
 
-// providerConfig is what a provider's process is told.
+// providerConfig holds the settings that are passed to the provider's process.
 type providerConfig struct {
 	Coordinator, DSN string
-	// Ports of the protocols dubbo and tri.
+	// Ports maps the protocol names dubbo and tri to their ports.
 	Ports map[string]int
 }
 
-// provide is the Go provider: a bank and a wallet on a database, over both
-// protocols. It says when it serves, and ends with its input.
+// runProvider is the main function of the Go provider. It serves a bank and a wallet on one database, over both
+// protocols. It prints "ready" once it is serving, and returns when its standard input is closed.
 func provide(config string) int {
 	err := func() error {
 		var cfg providerConfig
@@ -84,7 +84,7 @@ func provide(config string) int {
 		if err != nil {
 			return err
 		}
-		go func() { // ends with the input, and the process with it
+		go func() { // End the process when its standard input is closed.
 			_, err := io.Copy(io.Discard, os.Stdin)
 			ended <- err
 		}()
@@ -105,7 +105,7 @@ func open(ctx context.Context, app *client.Client, dsn string) (*sql.DB, error) 
 	return datasource.Open(ctx, app.RM(), datasource.Config{Driver: "mysql", DSN: dsn})
 }
 
-// Bank is AT. (dubbo-go publishes exported types only.)
+// Bank is a service that uses AT. It is exported because dubbo-go publishes only exported types.
 type Bank struct{ db *sql.DB }
 
 // Add adds money in the caller's transaction and returns its XID.
@@ -116,7 +116,7 @@ func (b *Bank) Add(ctx context.Context, owner string, money int64) (string, erro
 	return b.Xid(ctx)
 }
 
-// Xid returns the transaction of the call, "null" outside of one, as Java does.
+// Xid returns the XID of the call. Outside of a transaction, it returns "null", as Java does.
 func (b *Bank) Xid(ctx context.Context) (string, error) {
 	if x := xid.FromContext(ctx); x != "" {
 		return x, nil
@@ -134,7 +134,8 @@ func one(result sql.Result, err error) error {
 	return nil
 }
 
-// Wallet is TCC: what is held joins the money when it is confirmed.
+// Wallet is a service that uses TCC. The try phase holds an amount, and the confirm phase adds it to the account's
+// money.
 type Wallet struct{ action *tcc.Handle[deposit] }
 
 type deposit struct {
@@ -165,7 +166,7 @@ func newWallet(ctx context.Context, app *client.Client, dsn string) (*Wallet, er
 	return &Wallet{action}, err
 }
 
-// Reserve is the try.
+// Reserve runs the try phase of the TCC action.
 func (w *Wallet) Reserve(ctx context.Context, c *dubbo.BusinessActionContext, owner string, money int64) (string, error) {
 	if err := dubbo.Try(ctx, w.action, c, deposit{owner, money}); err != nil {
 		return "", err
@@ -173,12 +174,13 @@ func (w *Wallet) Reserve(ctx context.Context, c *dubbo.BusinessActionContext, ow
 	return xid.FromContext(ctx), nil
 }
 
-// application keeps dubbo-go from looking for a registry.
+// application returns a configuration that keeps dubbo-go from looking for a registry.
 func application() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "dubbo-go", MetadataType: constant.RemoteMetadataStorageType}
 }
 
-// serve publishes both services over both protocols; the channel tells the end.
+// serve publishes both services over both protocols. The returned channel receives the server's error when the server
+// ends.
 func serve(ports map[string]int, b *Bank, w *Wallet) (ended chan error, err error) {
 	at := func(p protocol.Option, name string) server.ServerOption {
 		return server.WithServerProtocol(p.(protocol.ServerOption),
@@ -197,7 +199,7 @@ func serve(ports map[string]int, b *Bank, w *Wallet) (ended chan error, err erro
 	}
 	ended = make(chan error, 2)
 	go func() { ended <- s.Serve() }()
-	for _, name := range []string{bankInterface, walletInterface} { // the ports open with the first service
+	for _, name := range []string{bankInterface, walletInterface} { // An open port shows only that the first service is ready.
 		for !s.GetServiceOptionsByInterfaceName(name).IsExport() {
 			if err := pause(ended); err != nil {
 				return nil, err
@@ -207,7 +209,7 @@ func serve(ports map[string]int, b *Bank, w *Wallet) (ended chan error, err erro
 	return ended, nil
 }
 
-// pause waits between two looks at a server that starts, and fails if it has ended.
+// pause waits between two polls of a server that is starting. It returns an error if the server has ended.
 func pause(ended chan error) error {
 	select {
 	case err := <-ended:
@@ -217,7 +219,8 @@ func pause(ended chan error) error {
 	}
 }
 
-// listening returns when both protocols answer: dubbo-go does not say.
+// awaitListening waits until the ports of both protocols accept connections. It polls, because dubbo-go does not signal
+// this.
 func listening(ports map[string]int, ended chan error) error {
 	for name := range ports {
 		for {
@@ -236,7 +239,7 @@ func listening(ports map[string]int, ended chan error) error {
 	return nil
 }
 
-// provider is a Go provider's process.
+// provider controls the process of a Go provider.
 type provider struct {
 	t      *testing.T
 	config providerConfig
@@ -269,7 +272,7 @@ func (p *provider) start() {
 	stdout, err := p.cmd.StdoutPipe()
 	require.NoError(p.t, err)
 	require.NoError(p.t, p.cmd.Start())
-	for lines := bufio.NewReader(stdout); ; { // dubbo-go writes its log there
+	for lines := bufio.NewReader(stdout); ; { // Skip dubbo-go's log, which also goes to stdout.
 		line, err := lines.ReadString('\n')
 		require.NoError(p.t, err, "the Go provider does not get ready")
 		if line == "ready\n" {
@@ -278,8 +281,8 @@ func (p *provider) start() {
 	}
 }
 
-// kill is kill -9.
+// kill ends the process with SIGKILL.
 func (p *provider) kill() {
-	_ = p.cmd.Process.Kill() // fails only when it has ended
+	_ = p.cmd.Process.Kill() // This fails only if the process has already ended.
 	_ = p.cmd.Wait()
 }

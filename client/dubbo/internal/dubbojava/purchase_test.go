@@ -26,30 +26,30 @@ import (
 )
 
 // purchase is a call tree that debits one row of the table stock, while another transaction, the holder, has the row's
-// global lock. Every play of a purchase gets its own row, so purchases can run concurrently.
+// global lock. Every run of a purchase gets its own row, so purchases can run concurrently.
 type purchase struct {
 	name string
-	// manager begins the transaction in Go. If it is nil, a step BEGIN does so in Java.
+	// manager begins the transaction in Go. If it is nil, a BEGIN step begins the transaction in Java.
 	manager *tm.Manager
 	// steps returns the plan, which Go starts.
 	steps func(at site) []step
 	// hold is how long the holder keeps the row, or 0 for no holder. It counts from the purchase's first debit, so that
-	// a slow machine does not shorten the wait. The holder also lets go when the purchase has ended.
+	// a slow machine does not shorten the wait. The holder also releases the row when the purchase has ended.
 	hold            time.Duration
 	holderRollsBack bool
-	// firstDebitDelay holds up the first attempt before its debit, but not a retry.
+	// firstDebitDelay delays the debit of the first attempt, but not that of a retry.
 	firstDebitDelay time.Duration
 }
 
-// untilTheEnd is the hold of a row that the purchase never gets.
+// untilTheEnd is a hold so long that the purchase never gets its row.
 const untilTheEnd = patience
 
-// site has the addresses and the steps that differ between two plays of a purchase.
+// site holds the addresses and the steps that differ between two runs of a purchase.
 type site struct {
 	java, golang service
 	// debit takes one item from the contended row. sell takes one by an insert, which never waits.
 	debit, sell step
-	// awaitDebits, which only Java takes, waits until every debit that has begun has ended.
+	// awaitDebits waits until every debit that has begun has ended. Only Java executes this step.
 	awaitDebits step
 }
 
@@ -58,7 +58,7 @@ func work(d time.Duration) step { return step{Op: "WORK", Millis: d.Milliseconds
 // local runs steps in a local transaction, which is @Transactional in Java.
 func local(steps ...step) step { return step{Op: "LOCAL", Plan: plan(steps...)} }
 
-// within gives a time-out to a call that Go makes.
+// within sets the timeout of a call that Go makes.
 func within(timeout time.Duration, s step) step {
 	s.Millis = timeout.Milliseconds()
 	return s
@@ -70,7 +70,7 @@ func orElse(s step, fallback ...step) step {
 }
 
 func parsePlan(text string) (steps []step) {
-	_ = json.Unmarshal([]byte(text), &steps) // the text is empty, or comes from the function plan
+	_ = json.Unmarshal([]byte(text), &steps) // The text is either empty, or valid JSON from the function plan.
 	return steps
 }
 
@@ -132,7 +132,8 @@ func (r *Runner) exec(ctx context.Context, statement string, args ...any) error 
 
 const debitStatement = "UPDATE stock SET taken = taken + 1 WHERE item = ?"
 
-// debit takes one item from its contended row, and tells the shop at the step's address before and afterwards.
+// debit takes one item from its contended row. It reports the beginning and the end of the statement to the shop, at
+// the step's address.
 func (r *Runner) debit(ctx context.Context, s step) error {
 	if err := notify(s.At + "/begin"); err != nil {
 		return err
@@ -160,7 +161,7 @@ type debitReport struct {
 	err      string
 }
 
-// trial is one play of a purchase on one Java service.
+// trial is one run of a purchase on one Java service.
 type trial struct {
 	purchase
 	java service
@@ -186,7 +187,7 @@ func (tr *trial) booksAreRight() bool {
 	return tr.taken == countItems(tr.plan)
 }
 
-// reports returns the debits that have ended, in that order.
+// reports returns the reports of the finished debits, in the order in which they finished.
 func (tr *trial) reports() []debitReport {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
@@ -214,13 +215,13 @@ func (tr *trial) beginDebit(*http.Request) {
 	first := tr.debitsBegun == 1
 	tr.mu.Unlock()
 	if first {
-		time.Sleep(tr.firstDebitDelay) // the caller is meant to time out
+		time.Sleep(tr.firstDebitDelay) // This makes the caller time out.
 		close(tr.contended)
 	}
 }
 
 func (tr *trial) endDebit(r *http.Request) {
-	millis, _ := strconv.Atoi(r.FormValue("millis")) // both services send a number
+	millis, _ := strconv.Atoi(r.FormValue("millis")) // Both services always send a number.
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
 	tr.debits = append(tr.debits, debitReport{time.Duration(millis) * time.Millisecond, r.FormValue("error")})
@@ -237,7 +238,7 @@ func (tr *trial) awaitDebits(r *http.Request) {
 	}
 }
 
-// shop plays purchases, and reads the books afterwards.
+// shop runs purchases, and afterwards reads from the database how many items each purchase took.
 type shop struct {
 	*neighbours
 	holders *tm.Manager
@@ -262,7 +263,7 @@ func (s *withStarter) openShop(t *testing.T) *shop {
 	return &shop{neighbours: s.neighbours, holders: s.by.plain, reports: reports, reportsURL: server.URL}
 }
 
-// prepare creates a row for one play of a purchase.
+// prepare creates the row and the plan for one run of a purchase.
 func (s *shop) prepare(t *testing.T, p purchase, java service) *trial {
 	s.lastItem++
 	tr := &trial{purchase: p, java: java, item: s.lastItem, contended: make(chan struct{})}
@@ -283,7 +284,7 @@ func (s *shop) prepare(t *testing.T, p purchase, java service) *trial {
 	return tr
 }
 
-// playAll plays the trials in their order, several at a time, and fills in their results.
+// playAll runs the trials in order, several at a time, and fills in their results.
 func (s *shop) playAll(t *testing.T, trials []*trial, concurrency int) {
 	var playing sync.WaitGroup
 	slots := make(chan struct{}, concurrency)
@@ -312,7 +313,7 @@ func (s *shop) playAll(t *testing.T, trials []*trial, concurrency int) {
 		const query = "SELECT taken + (SELECT COUNT(*) FROM sale WHERE sale.item = stock.item) FROM stock WHERE item = ?"
 		require.NoError(t, s.plain.QueryRow(query, tr.item).Scan(&tr.taken))
 		if tr.hold > 0 && !tr.holderRollsBack {
-			tr.taken-- // the holder's item
+			tr.taken-- // Do not count the item that the holder took.
 		}
 	}
 }
@@ -325,7 +326,8 @@ func runningInJava(t *testing.T, java service) (plans int) {
 	return plans
 }
 
-// buy runs a purchase beside its holder. It returns the holder's error, and stores the purchase's error in the trial.
+// buy runs a purchase concurrently with its holder. It returns the holder's error, and stores the purchase's error in
+// the trial.
 func (s *shop) buy(ctx context.Context, tr *trial) error {
 	if tr.hold == 0 {
 		tr.err = s.run(ctx, tr)

@@ -27,7 +27,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// The releases of Seata at both ends of the starter's range, as dependencies. Maven Central has no starter of the newest.
+// These Maven dependencies select releases of Seata, including the oldest and the newest that Qiao's starter supports.
+// Maven Central does not have Seata's starter for the newest release.
 const (
 	seataStarter = "<artifactId>seata-spring-boot-starter</artifactId><version>2.5.0</version></dependency>"
 	oldestSeata  = "<artifactId>seata-spring-boot-starter</artifactId><version>2.1.0</version></dependency>"
@@ -52,7 +53,7 @@ func TestStarterReports(t *testing.T) {
 	}
 }
 
-// The control: without the starter, the same plans commit their extra writes.
+// This is the control experiment: without the starter, the same plans commit their extra writes.
 func TestWithoutTheStarter(t *testing.T) {
 	if !testenv.InNamespace() {
 		if !*long {
@@ -77,7 +78,8 @@ func TestWithoutTheStarter(t *testing.T) {
 	commits("a suspended call is rolled back", 0, checked, call(address("dubbo", javaPorts), suspend(call(address("dubbo", goPorts), write))), fail)
 }
 
-// Seata 2.1.0 fails every Dubbo call outside of a transaction, also without the starter. So none is suspended here.
+// Seata 2.1.0 fails every Dubbo call outside of a transaction, even without the starter. So this test suspends no
+// transaction.
 func TestStarterOnTheOldestSeata(t *testing.T) {
 	if !*long && !testenv.InNamespace() {
 		testenv.LeftTo(t, "make starter")
@@ -87,7 +89,7 @@ func TestStarterOnTheOldestSeata(t *testing.T) {
 	}
 }
 
-// The starter disturbs neither TCC nor a reconnect.
+// The starter must not break TCC, or reconnecting to the coordinator.
 func TestStarterInTheBank(t *testing.T) {
 	if !testenv.InNamespace() {
 		if !*long {
@@ -109,15 +111,17 @@ func TestStarterInTheBank(t *testing.T) {
 	w.settle(t)
 }
 
-// withStarter are the neighbours, of which Java has the starter.
+// withStarter is a test environment in which the Java service uses Qiao's starter.
 type withStarter struct {
 	*neighbours
 	by initiators
-	// extraWrite is what comes of a transaction of Java's that would commit 2 rows, one of them unknown to it.
+	// extraWrite is the expected outcome of a Java transaction that writes 2 rows, but whose initiator knows of only
+	// one.
 	extraWrite outcome
 }
 
-// startWithStarter returns nil outside of the namespace, where it has run the test.
+// startWithStarter starts the environment. Outside of the network namespace, it instead runs the whole test again
+// inside a namespace, and returns nil.
 func startWithStarter(t *testing.T, seata string, environment ...string) *withStarter {
 	if !testenv.InNamespace() {
 		testenv.NeedJava(t)
@@ -161,14 +165,15 @@ func (s *withStarter) testAll(t *testing.T) {
 	t.Run("a refusal says why", s.testRefusal)
 }
 
-// fromJava has each way in which Java calls a service in Go, or one in Java.
+// fromJava returns one address for each way in which Java can call the given Go or Java service.
 func fromJava(web string, ports map[string]int) []string {
 	dubbo := address("dubbo", ports)
 	triple := address("tri", ports)
 	return []string{web, "feign+" + web, "restclient+" + web, dubbo, triple, "async+" + dubbo, "async+" + triple}
 }
 
-// ordered has Java begin a transaction. The first call is patient, whatever follows.
+// ordered returns a step that makes Java begin a transaction and execute steps in it. This first call is always
+// patient, even if later calls are not.
 func ordered(steps ...step) step { return call(javaHTTP+"/order", steps...) }
 
 func (s *withStarter) testJavaBegins(t *testing.T) {
@@ -186,7 +191,7 @@ func (s *withStarter) testJavaBegins(t *testing.T) {
 	s.expect(t, "a time-out and a fallback", s.extraWrite, nil, ordered(optional(impatient(call(s.goHTTP, write, stall))), write))
 }
 
-// warmUp loads Java's classes, which would take longer than the time-outs of its calls.
+// warmUp makes Java load its classes, which would otherwise exceed the timeouts of its calls.
 func (s *withStarter) warmUp(t *testing.T) {
 	_, err := s.play(t, nil, ordered(write, optional(call(javaHTTP, write)), optional(call(s.goHTTP, write)), fail))
 	require.ErrorContains(t, err, "as planned")
@@ -209,8 +214,9 @@ func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
 	s.expect(t, "a time-out", refused, s.by.checked, optional(impatient(call(javaHTTP, write, s.stallJava))), write)
 }
 
-// expectHiddenError plays a plan that commits although a controller hides an exception behind status 200. Go reports that
-// in the background, so the report has to arrive before the next plan counts its hazards.
+// expectHiddenError runs a plan that commits although a controller hides an exception behind status 200. Go reports
+// that hazard in the background, so expectHiddenError waits for the report. Otherwise, the next plan could count it
+// among its own hazards.
 func (s *withStarter) expectHiddenError(t *testing.T, rows int, steps ...step) {
 	const kind = "hidden-error"
 	before := s.hazards(t)[kind]
@@ -241,7 +247,8 @@ func (s *withStarter) testStreams(t *testing.T) {
 		s.expect(t, client+"a broken reply", refused, nil, ordered(optional(call(client+stream, write, fail)), write))
 	}
 
-	// The handler waits until its first line has arrived, and fails unseen by a caller that reads no further.
+	// The handler waits until the caller has received its first line, and then fails. The caller does not notice the
+	// failure.
 	proceed := make(chan struct{})
 	gate := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-proceed }))
 	defer gate.Close()
@@ -257,7 +264,7 @@ func (s *withStarter) testStreams(t *testing.T) {
 		line, _ := bufio.NewReader(response.Body).ReadString('\n')
 		assert.Equal(t, "begun\n", line)
 		close(proceed)
-		_, _ = io.Copy(io.Discard, response.Body) // as through a proxy that hides the break
+		_, _ = io.Copy(io.Discard, response.Body) // Ignore the error, as if a proxy had hidden the broken connection.
 		return outgoing.Done(nil, response.Header)
 	})
 	assert.ErrorIs(t, err, tm.ErrMismatch, "the handler has revoked its receipt")

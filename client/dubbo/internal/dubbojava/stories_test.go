@@ -20,7 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// testPlain: a transfer of every kind, one after the other.
+// testPlain runs one transfer for each protocol, mode and decision, one after the other.
 func (w *world) testPlain(t *testing.T, by string) {
 	for _, over := range []string{constant.DubboProtocol, constant.TriProtocol} {
 		for _, mode := range []string{modeAT, modeTCC} {
@@ -33,7 +33,8 @@ func (w *world) testPlain(t *testing.T, by string) {
 	}
 }
 
-// testMiddle: a checked transaction commits through Java, which calls Go twice inside of it and once while it is suspended.
+// testMiddle checks that a checked transaction commits with Java in the middle of its call chain. Java calls Go twice
+// inside the transaction, and once while the transaction is suspended.
 func (w *world) testMiddle(t *testing.T) {
 	const owner = "owner98"
 	for in := range javaPorts {
@@ -47,23 +48,23 @@ func (w *world) testMiddle(t *testing.T) {
 	assert.Equal(t, "1080 0", w.account(t, "go", owner))
 }
 
-// testOdd: what a Java consumer attaches that is no XID of ours is refused, and
-// nothing is done.
+// testOddAttachments checks that a call from Java is refused, and changes nothing, if its attachment is not a valid XID
+// of this coordinator.
 func (w *world) testOdd(t *testing.T) {
 	const (
 		owner   = "owner99"
 		unknown = "was never begun on this coordinator"
-		nothing = "" // that is no transaction: the call is outside of one
+		nothing = "" // No error is expected, because the call runs outside of any transaction.
 	)
 	for _, odd := range []struct {
 		name        string
 		attachments map[string]any
-		dubbo, tri  string // what the caller reads
+		dubbo, tri  string // the error text that the caller gets over each protocol
 	}{
 		{"no XID", map[string]any{"TX_XID": "nonsense"}, "malformed XID", "malformed XID"},
 		{"no XID, in lower case", map[string]any{"tx_xid": "nonsense"}, "malformed XID", "malformed XID"},
 		{"two of them", map[string]any{"TX_XID": "10.0.0.7:8091:1", "tx_xid": "10.0.0.7:8091:2"},
-			"more than one transaction", unknown}, // Java sends one of them over Triple
+			"more than one transaction", unknown}, // Over Triple, Java sends only one of the two keys.
 		{"another coordinator's", map[string]any{"TX_XID": "10.0.0.7:8091:42"}, unknown, unknown},
 		{"a number", map[string]any{"TX_XID": 42}, "TX_XID", "TX_XID"},
 		// Java sends no lists over Triple.
@@ -86,9 +87,8 @@ func (w *world) testOdd(t *testing.T) {
 	assert.Equal(t, "1000 0", w.account(t, "go", owner))
 }
 
-// testGoKilled: Java begins, and Go's provider dies with all branches in their
-// first phase. Decisions stand all the same, also over a crash of the coordinator,
-// and the provider learns them when it is back.
+// testGoKilled kills the Go provider between phase one and phase two of transactions that Java began. The decisions
+// must survive this, and also a crash of the coordinator. The provider must receive them after its restart.
 func (w *world) testGoKilled(t *testing.T) {
 	all := w.openAll(t, "java")
 	w.provider.kill()
@@ -110,9 +110,9 @@ func (w *world) testGoKilled(t *testing.T) {
 	}, patience, 100*time.Millisecond, "Java's references connect again")
 }
 
-// restartCoordinator also sees to it that Java's resource manager connects again:
-// it waits for a minute after its start unless it has something to ask, and where it
-// looked while the coordinator was away, it has no service until it looks again.
+// restartCoordinator restarts the coordinator, and waits until Java's resource manager has reconnected. It keeps
+// calling Java, because the resource manager waits for a minute after its start unless it has a request to send. Also,
+// if the resource manager looked up the coordinator while it was down, it has no service until its next lookup.
 func (w *world) restartCoordinator(t *testing.T) {
 	w.tc.Kill()
 	w.tc.Restart()
@@ -129,7 +129,7 @@ func (w *world) restartCoordinator(t *testing.T) {
 	w.check(t, f)
 }
 
-// testRestarted: the coordinator dies with transactions open that both sides began.
+// testRestarted restarts the coordinator while transactions that Java and Go began are open.
 func (w *world) testRestarted(t *testing.T) {
 	all := slices.Concat(w.openAll(t, "java"), w.openAll(t, "go"))
 	w.restartCoordinator(t)
@@ -141,10 +141,9 @@ func (w *world) testRestarted(t *testing.T) {
 	}
 }
 
-// testJavaKilled: Go begins, and Java's provider dies with all branches in their
-// first phase.
+// testJavaKilled kills the Java provider between phase one and phase two of transactions that Go began.
 func (w *world) testJavaKilled(t *testing.T) {
-	w.noUndo(t, "java") // Java answers that a branch is committed before it deletes the record
+	w.noUndo(t, "java") // Java reports a branch as committed before it deletes the undo record.
 	all := w.openAll(t, "go")
 	w.java.Kill()
 	for _, f := range all {
@@ -159,13 +158,12 @@ func (w *world) testJavaKilled(t *testing.T) {
 	w.check(t, again)
 }
 
-// outside has Java call Go many times outside of a transaction.
+// callOutsideTransaction makes Java call Go many times outside of a transaction.
 func (w *world) outside(over string) javapeer.Answer {
 	return w.java.Do(javapeer.Command{"op": "outside", "bank": address(over, goPorts)})
 }
 
-// testOutside: after all that no thread of Java's and no call of Go's is in a
-// transaction unasked.
+// testOutside checks that the earlier tests have not leaked a transaction into any Java thread or any Go call.
 func (w *world) testOutside(t *testing.T) {
 	for _, over := range []string{constant.DubboProtocol, constant.TriProtocol} {
 		a := w.outside(over)

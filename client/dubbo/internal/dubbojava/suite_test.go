@@ -28,31 +28,31 @@ import (
 )
 
 const (
-	// classpathVariable and longVariable hand the Java program and the flag over to the namespace.
+	// These environment variables pass the Java class path and the flag -long to the test process in the network
+	// namespace.
 	classpathVariable = "QIAO_TEST_DUBBO_CLASSPATH"
 	longVariable      = "QIAO_TEST_DUBBO_LONG"
-	// patience bounds every wait for something that must happen.
+	// patience is the timeout of every wait for an event that must happen.
 	patience = 4 * time.Minute
-	// balance is what every owner has at first, in each database.
+	// balance is the initial money of every owner, in each database.
 	balance = 1000
 	owners  = 100
 )
 
-// Ports of both sides, in a network that is theirs alone.
+// These are the ports of both services. They can be fixed, because the test has its own network namespace.
 var (
 	javaPorts = map[string]int{constant.DubboProtocol: 20880, constant.TriProtocol: 50051}
 	goPorts   = map[string]int{constant.DubboProtocol: 20881, constant.TriProtocol: 50052}
 )
 
-// modes of the branch on the other side.
+// These are the modes of the branch in the called service.
 const (
 	modeAT  = "AT"
 	modeTCC = "TCC"
 )
 
-// world is a service in Java and one in Go, each a provider with a database of its
-// own, on one coordinator. Java's is also a consumer; Go's consumer is this
-// process, which has a third database.
+// world is a test environment with one coordinator, a Java provider and a Go provider. Each provider has its own
+// database. The Java service is also a consumer. The Go consumer is the test process, which has a third database.
 type world struct {
 	t        *testing.T
 	tc       *testenv.Coordinator
@@ -61,17 +61,17 @@ type world struct {
 	provider *provider
 	app      *client.Client
 	home     *sql.DB
-	// books reach the databases outside of transactions, by the sides' names.
+	// books maps "java", "go" and "home" to connections that access these databases outside of global transactions.
 	books map[string]*sql.DB
-	// services of Java's, by protocol and interface.
+	// services holds the connections to the Java services, by protocol and interface.
 	services map[string]*dubboclient.Connection
-	// transfers are all that were opened.
+	// transfers lists all transfers that were opened.
 	transfers []*transfer
 }
 
 var long = flag.Bool("long", false, "also run the slow tests: kills of the Java service, more versions of Seata, and generated purchases")
 
-// Every story is told in one world: a JVM takes seconds to start.
+// All scenarios share one environment, because a JVM takes seconds to start.
 func TestDubboJava(t *testing.T) {
 	if !testenv.InNamespace() {
 		testenv.NeedJava(t)
@@ -87,11 +87,11 @@ func TestDubboJava(t *testing.T) {
 	t.Run("odd attachments", w.testOdd)
 	t.Run("Java in the middle", w.testMiddle)
 	t.Run("generic calls", w.testGeneric)
-	// Before the kills: dubbo-go's calls fail as long as its pool has dead sessions.
+	// This runs before any process is killed, because dubbo-go's calls fail as long as its pool has dead sessions.
 	t.Run("outside of a transaction", w.testOutside)
 	t.Run("the Go provider is killed between the phases", w.testGoKilled)
 	t.Run("the coordinator is restarted between the phases", w.testRestarted)
-	if os.Getenv(longVariable) == "true" { // in samples/shop/play one is killed every time
+	if os.Getenv(longVariable) == "true" { // samples/shop/play kills a Java provider in every run.
 		t.Run("the Java provider is killed between the phases", w.testJavaKilled)
 	}
 	w.settle(t)
@@ -128,7 +128,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// makeBooks makes a side's database.
+// makeBooks creates the database of one side, with its tables and accounts.
 func (w *world) makeBooks(side string) (dsn string) {
 	dsn = testenv.MariaDB(w.t)
 	db, err := sql.Open("mysql", dsn)
@@ -158,14 +158,14 @@ func address(over string, ports map[string]int) string {
 	return fmt.Sprintf("%s://%s:%d", over, testenv.NamespaceAddress, ports[over])
 }
 
-// transfer moves money from the side that begins it to the other, whose account
-// is of the same owner.
+// transfer is a global transaction that moves money from the initiator's database to the other side's database. Both
+// accounts have the same owner.
 type transfer struct {
 	by, over, mode string
 	commit         bool
 	owner          string
 	xid            string
-	// tx is that of a transfer which Go began.
+	// tx is the transaction, if Go began the transfer.
 	tx *tm.Tx
 }
 
@@ -176,7 +176,7 @@ func (f *transfer) String() string {
 	return fmt.Sprintf("%s over %s, begun by %s, %s (%s)", f.mode, f.over, f.by, end, f.xid)
 }
 
-// open opens a transfer: both branches have done their first phase.
+// open begins a transfer, and runs phase one of both branches.
 func (w *world) open(t *testing.T, by, over, mode string, commit bool) *transfer {
 	t.Helper()
 	f := &transfer{by: by, over: over, mode: mode, commit: commit, owner: fmt.Sprintf("owner%d", len(w.transfers))}
@@ -213,8 +213,8 @@ func (w *world) beginInGo(t *testing.T, f *transfer) (there string) {
 	return there
 }
 
-// dial connects to a service of Java's. Each has a client of its own: dubbo-go's
-// dials on one client write to the same options. Triple takes its limit from the client, dubbo from the call.
+// dial connects to a Java service. Each connection has its own client, because dubbo-go's dials on one client write to
+// the same options. Triple takes its timeout from the client, and the protocol dubbo takes it from the call.
 func dial(t *testing.T, over, service string) *dubboclient.Connection {
 	t.Helper()
 	return dialAddress(t, address(over, javaPorts), service)
@@ -238,17 +238,17 @@ func dialAddress(t *testing.T, url, service string) *dubboclient.Connection {
 	return conn
 }
 
-// withoutIDL tells dubbo-go that a service's methods come from no IDL.
+// withoutIDL indicates to dubbo-go that a service is not defined by an IDL.
 type withoutIDL struct{}
 
-// call calls a service of Java's.
+// call calls a method of a Java service.
 func (w *world) call(ctx context.Context, over, service, method string, args ...any) (reply string, err error) {
 	err = w.services[over+service].CallUnary(ctx, args, &reply, method, dubboclient.WithCallRequestTimeout(time.Minute))
 	return reply, err
 }
 
-// end ends a transfer. The decision stands when it returns; not every branch need
-// have heard of it.
+// end commits or rolls back a transfer. When it returns, the decision is final, but some branches may not have received
+// it yet.
 func (w *world) end(t *testing.T, f *transfer) {
 	t.Helper()
 	switch {
@@ -266,7 +266,7 @@ func (w *world) end(t *testing.T, f *transfer) {
 	}
 }
 
-// check waits until a transfer has its end everywhere.
+// check waits until the coordinator and both databases show the expected outcome of a transfer.
 func (w *world) check(t *testing.T, f *transfer) {
 	t.Helper()
 	payer := "home"
@@ -289,7 +289,7 @@ func (w *world) check(t *testing.T, f *transfer) {
 	assert.Equal(t, fmt.Sprint(2*balance-want, " ", 0), w.account(t, payee, f.owner), "%s: the account at %s", f, payee)
 }
 
-// account is the money and what is held of an owner.
+// account returns an owner's money and held amount, separated by a space.
 func (w *world) account(t *testing.T, side, owner string) string {
 	t.Helper()
 	var money, held int64
@@ -297,7 +297,7 @@ func (w *world) account(t *testing.T, side, owner string) string {
 	return fmt.Sprint(money, " ", held)
 }
 
-// openAll opens a transfer of every kind.
+// openAll opens one transfer for each protocol, mode and decision.
 func (w *world) openAll(t *testing.T, by string) (all []*transfer) {
 	t.Helper()
 	for _, over := range []string{constant.DubboProtocol, constant.TriProtocol} {
@@ -310,7 +310,7 @@ func (w *world) openAll(t *testing.T, by string) (all []*transfer) {
 	return all
 }
 
-// noUndo waits until no undo record is left on a side.
+// awaitNoUndoRecords waits until the database of a side has no undo records left.
 func (w *world) noUndo(t *testing.T, side string) {
 	t.Helper()
 	assert.Eventually(t, func() bool {
@@ -319,7 +319,7 @@ func (w *world) noUndo(t *testing.T, side string) {
 	}, patience, 20*time.Millisecond, "no undo record is left at %s", side)
 }
 
-// settle looks through the books at the end.
+// checkFinalState checks the databases and all transfers at the end of the test.
 func (w *world) settle(t *testing.T) {
 	for side := range w.books {
 		w.noUndo(t, side)

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// What Go notices beside a Java service that sends no receipts.
+// This test checks which hazards Go detects when it works with an unmodified Java service, which sends no receipts.
 func TestBesideUnmodifiedJava(t *testing.T) {
 	if !testenv.InNamespace() {
 		runWithoutStarter(t, "plans/src/main/java")
@@ -39,7 +39,7 @@ func reported(rows int) outcome  { return outcome{true, rows, "orphan-branch"} }
 
 var refused = outcome{hazards: "refused-commit"}
 
-// initiators begin transactions in Go.
+// initiators holds the Go transaction managers of a test: unchecked, checked, and with preset 1.
 type initiators struct{ plain, checked, preset *tm.Manager }
 
 func (n *neighbours) initiators(t *testing.T) initiators {
@@ -48,8 +48,8 @@ func (n *neighbours) initiators(t *testing.T) initiators {
 	}
 }
 
-// expect plays a plan. Java's time-outs of one second may also strike calls that do not stall, so a plan that has
-// waited for one is played again if it ends otherwise than it should.
+// expect runs a plan and checks its outcome. Java's timeout of one second may also expire for a call that does not
+// stall. So if a plan has stalled and then has an unexpected outcome, expect runs it again.
 func (n *neighbours) expect(t *testing.T, name string, want outcome, m *tm.Manager, steps ...step) {
 	t.Helper()
 	const attempts = 4
@@ -61,7 +61,8 @@ func (n *neighbours) expect(t *testing.T, name string, want outcome, m *tm.Manag
 	assert.Equal(t, want, got, "%s: %v", name, err)
 }
 
-// expectOfEach plays a plan with each initiator. Only the preset may change its outcome.
+// expectOfEach runs a plan with each initiator. It expects the outcome withPreset under the preset, and withoutPreset
+// otherwise.
 func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, without, with outcome, steps ...step) {
 	t.Helper()
 	n.expect(t, name, without, by.plain, steps...)
@@ -93,7 +94,7 @@ func (n *neighbours) testJavaGivesUp(t *testing.T) {
 	for over := range goPorts {
 		n.expect(t, over+": in time", committed(1), nil, byJava(call(address(over, goPorts), write)))
 	}
-	// Over Triple, it depends on a race within Dubbo whether a time-out is retried.
+	// Over Triple, it depends on a race within Dubbo whether a timeout is retried.
 	givenUp := optional(impatient(call(address("tri", goPorts), write, stallOnce)))
 	n.expect(t, "a time-out over Triple", refused, by.preset, call(javaHTTP, givenUp), n.settle)
 	retried := func(steps ...step) step { return impatient(call(address("dubbo", goPorts), steps...)) }

@@ -39,6 +39,7 @@ func main() {
 	if *address == "" || *calls < 1 {
 		log.Fatal("give -nameserver, and at least one call; see -help")
 	}
+
 	direct.Prepare()
 	within := transactions(*coordinator, *tokenFile)
 	trips := []trip{call(*address), plain([]string{*address})}
@@ -54,6 +55,7 @@ func main() {
 			}))
 		}
 	}
+
 	slices.Sort(times[0])
 	slices.Sort(times[1])
 	format := "medians: call %.2f ms, two messages %.2f ms, ratio %.2f\n"
@@ -111,7 +113,7 @@ func plain(servers []string) trip {
 		"bench-ping": func() { send("bench-pong", run) },
 		"bench-pong": func() { back <- struct{}{} },
 	} {
-		send(topic, "create")
+		send(topic, "create") // The first message makes the broker create the topic.
 		subscribe(servers, topic, run, handle)
 	}
 	return func(context.Context) error {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What a caller was told of its transaction.
+// These are the outcomes that a caller can log for its transaction.
 const (
 	committed  = "committed"
 	rolledBack = "rolled-back"
@@ -32,8 +32,8 @@ func outcomes(caller *process) (byXID map[string]string, counts map[string]int) 
 	return byXID, counts
 }
 
-// books are the services' databases, whose rows have XIDs as their keys, and the callers. A transaction of goCaller
-// writes to all three databases, and one of javaCaller to billing.
+// books holds the services' databases and the calling processes. The key of each row is an XID. A transaction of
+// goCaller writes to all three databases, and a transaction of javaCaller writes only to billing.
 type books struct {
 	orders, stock, billing *sql.DB
 	goCaller, javaCaller   *process
@@ -52,7 +52,8 @@ func (b books) requireBalance(t *testing.T) {
 		const undo = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
 		return value[int](b.orders, undo)+value[int](b.stock, undo)+value[int](b.stock, "SELECT reserved FROM points") == 0
 	})
-	// Undo records say nothing here: a Java client that is killed leaves those of committed branches behind.
+	// Do not wait for Java's undo records to disappear. A Java client that is killed leaves the records of committed
+	// branches behind.
 	await(t, "Java's invoices are its paid charges", func() bool {
 		return value[int](b.billing, "SELECT COUNT(*) FROM charges WHERE state = 'reserved'") == 0 &&
 			slices.Equal(ids(b.billing, "invoices"), ids(b.billing, "charges WHERE state = 'paid'"))
@@ -65,7 +66,8 @@ func (b books) requireBalance(t *testing.T) {
 	require.Len(t, invoices, len(orders)+len(requireTrueOutcomes(t, b.javaCaller, invoices)), "each invoice has a caller")
 }
 
-// requireTrueOutcomes compares what a caller was told with the invoices, and returns those of its transactions.
+// requireTrueOutcomes checks that the outcomes that a caller has logged match the invoices. It returns the invoices of
+// that caller's transactions.
 func requireTrueOutcomes(t *testing.T, caller *process, invoices []string) []string {
 	byXID, counts := outcomes(caller)
 	t.Logf("%s was told: %v", caller.name, counts)

@@ -28,7 +28,7 @@ const (
 	relayVariable = "QIAO_TEST_RELAY"
 	javaVariable  = "QIAO_TEST_BILLING"
 	relayModule   = "../../../rocketmq"
-	// These travel between services and coordinators only.
+	// These values are sent only between services and coordinators.
 	token           = "a-token-that-stays-secret-of-"
 	actionName      = "grant-the-points"
 	javaCertificate = "certificate-of-billing"
@@ -39,7 +39,7 @@ func TestBooksBalanceAcrossTwoNetworks(t *testing.T) {
 		if !*long {
 			testenv.LeftTo(t, "make isolated")
 		}
-		testenv.MariaDB(t) // says how to install it
+		testenv.MariaDB(t) // If MariaDB is missing, this explains how to install it.
 		t.Log("building, then running for a few minutes")
 		testenv.RunInNamespace(t, testenv.RocketMQEnvironment(t), testenv.QiaoVariable+"="+testenv.QiaoProgram(t),
 			relayVariable+"="+buildRelay(t), javaVariable+"="+buildJava(t))
@@ -70,7 +70,7 @@ CREATE TABLE points (reserved INT, granted INT); INSERT INTO points VALUES (0, 0
 	orders := central("orders", self, "service", "orders", ordersDSN, "127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003")
 	remote("second-stock", self, "service", "stock", stockDSN, "127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003")
 	billing := remote("billing", testenv.Java(os.Getenv(javaVariable),
-		"-Dtransport.rpcTmRequestTimeout=5000", "-Dtransport.rpcRmRequestTimeout=5000", // waited out after each kill
+		"-Dtransport.rpcTmRequestTimeout=5000", "-Dtransport.rpcRmRequestTimeout=5000", // Java waits this long after each kill.
 		"-Dservice.default.grouplist="+eachNode(";127.0.0.1:900#")[1:], "qiao.Billing").Args...)
 	b := books{ordersDB, stockDB, billingDB, orders, billing}
 	b.awaitCommits(t, "the start")
@@ -82,7 +82,7 @@ CREATE TABLE points (reserved INT, granted INT); INSERT INTO points VALUES (0, 0
 		p.Restart()
 		b.awaitCommits(t, "kill -9 of "+p.name)
 	}
-	for _, p := range nodes { // the leader is among them
+	for _, p := range nodes { // One of these nodes is the leader.
 		p.Kill()
 		b.awaitCommits(t, "kill -9 of "+p.name)
 		p.Restart()
@@ -100,7 +100,8 @@ CREATE TABLE points (reserved INT, granted INT); INSERT INTO points VALUES (0, 0
 	t.Log("no secret in the broker; consistent: yes")
 }
 
-// startMariaDB starts Java's database in its network. The test reads it through a socket file.
+// startMariaDB starts the Java service's database in the given network. The test reads the database through a Unix
+// socket.
 func startMariaDB(t *testing.T, network func(string, ...string) *process) *sql.DB {
 	require.NoError(t, os.MkdirAll("mariadb/billing", 0o700))
 	network("mariadb", "sh", "-c", `PATH=$PATH:/usr/sbin; exec mariadbd --no-defaults --user=root --datadir="$PWD/mariadb" `+
@@ -121,7 +122,7 @@ func eachNode(text string) (all string) {
 	return all
 }
 
-// startCluster starts three coordinators on a network's loopback.
+// startCluster starts three coordinator nodes on the loopback interface of the given network.
 func startCluster(t *testing.T, network func(string, ...string) *process) (nodes []*process) {
 	credentials := "billing: {certificates: [" + javaCertificate + "]}\n"
 	for _, name := range []string{"orders", "stock"} {

@@ -47,7 +47,7 @@ func (p *process) Restart() {
 }
 
 func (p *process) Kill() {
-	_ = p.cmd.Process.Kill() // fails only when it has ended
+	_ = p.cmd.Process.Kill() // This fails only if the process has already ended.
 	_ = p.cmd.Wait()
 }
 
@@ -73,7 +73,8 @@ func await(t *testing.T, what string, done func() bool) {
 	t.Logf("%4.1f s until %s", time.Since(start).Seconds(), what)
 }
 
-// newNetwork makes a namespace whose only route leads to the broker, and returns what starts a process in it.
+// newNetwork creates a network namespace whose only route leads to the broker. It returns a function that starts a
+// process in that namespace.
 func newNetwork(t *testing.T, n int) func(name string, command ...string) *process {
 	holder := start(t, fmt.Sprint("network-", n), "unshare", "--net", "sh", "-c", "echo made; exec sleep infinity")
 	holder.awaitLog("made")

@@ -70,7 +70,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// Stock is the service in the network without a coordinator.
+// Stock is the service that runs in the network that has no coordinator.
 type Stock struct {
 	db     *sql.DB
 	points *tcc.Handle[string]
@@ -123,7 +123,7 @@ func serveStock(ctx context.Context, c *client.Client, db *sql.DB, application *
 
 type withoutIDL struct{}
 
-// placeOrders orders until it is killed or the file "stop" exists, and rolls every third order back.
+// placeOrders places orders until the process is killed or the file "stop" exists. It rolls back every third order.
 func placeOrders(ctx context.Context, c *client.Client, db *sql.DB, application *global.ApplicationConfig) {
 	cli := must(dubboclient.NewClient(dubboclient.SetClientApplication(application), dubboclient.WithClientFilter(dubbo.ConsumerFilter)))
 	stock := must(cli.NewService(&withoutIDL{}, dubboclient.WithInterface(stockInterface), dubboclient.WithProtocol(dubbomq.Name),
@@ -131,12 +131,12 @@ func placeOrders(ctx context.Context, c *client.Client, db *sql.DB, application 
 	for n := 1; ; n++ {
 		if _, err := os.Stat("stop"); err == nil {
 			log.Print("stopped ordering")
-			select {} // phase two goes on
+			select {} // Keep the process alive, so that it can still handle phase two.
 		}
 		var order string
 		err := c.TM().Run(ctx, tm.Options{Name: "order", Timeout: 15 * time.Second}, func(ctx context.Context) error {
 			order = xid.FromContext(ctx)
-			log.Println("outcome of", order, unknown) // it stands if this process is killed
+			log.Println("outcome of", order, unknown) // This remains the last logged outcome if the process is killed.
 			if _, err := db.ExecContext(ctx, "INSERT INTO orders (id) VALUES (?)", order); err != nil {
 				return err
 			}
@@ -153,7 +153,7 @@ func placeOrders(ctx context.Context, c *client.Client, db *sql.DB, application 
 		}
 		if err != nil {
 			log.Print(err)
-			<-time.After(20 * time.Millisecond) // do not spin during an outage
+			<-time.After(20 * time.Millisecond) // Avoid a busy loop during an outage.
 		}
 	}
 }

@@ -8,14 +8,16 @@ import (
 )
 
 const (
-	// window is the maximum number of unacknowledged packets. Each has a payload of at most maxPayload bytes.
+	// windowSize is the maximum number of unacknowledged packets. Each has a payload of at most maxPayload bytes.
 	window     = 16
 	maxPayload = 16 << 10
 	// tick is the interval of a stream's timer. An acknowledgement waits up to this long for a data packet that can
 	// carry it.
-	tick       = 200 * time.Millisecond
+	tick = 200 * time.Millisecond
+	// retransmitTimeout is how long to wait for an acknowledgement before the first retransmission.
 	retransmit = 500 * time.Millisecond
-	keepAlive  = 2 * time.Second
+	// keepAliveInterval is how long a stream may send nothing before it sends an acknowledgement as a keep-alive.
+	keepAlive = 2 * time.Second
 	// silence is how long a stream may receive nothing before it considers its peer dead and ends. Until then, the
 	// phase-two requests that the coordinator sends on the stream are lost.
 	silence = 8 * time.Second
@@ -68,6 +70,7 @@ func (s *stream) run(ctx context.Context) {
 	if s.conn != nil {
 		attach()
 	}
+
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	s.heardAt = time.Now()
@@ -88,6 +91,7 @@ func (s *stream) run(ctx context.Context) {
 			}
 			attach()
 		}
+
 		select {
 		case chunk := <-from:
 			s.sendData(chunk)
@@ -114,7 +118,7 @@ func (s *stream) run(ctx context.Context) {
 // receive processes a packet's acknowledgement, and buffers its payload.
 func (s *stream) receive(p packet) {
 	if s.peer == Acceptors && p.Kind == kindAck {
-		s.peer = p.From
+		s.peer = p.From // The first acceptor that responds becomes the peer.
 	}
 	if p.From != s.peer {
 		if p.Kind == kindAck { // Another acceptor responded first. Make this one drop its stream.

@@ -57,7 +57,7 @@ type Endpoint struct {
 	run     func(*stream)
 	publish func(to uint64, message []byte)
 	accept  func(target string) Dialer
-	resets  chan header
+	resets  chan header // resets queues reset packets, so that Deliver does not have to wait for publish.
 
 	mu      sync.Mutex
 	streams map[uint64]*stream
@@ -72,8 +72,12 @@ type Endpoint struct {
 // nil accept.
 func New(ctx context.Context, publish func(to uint64, message []byte), accept func(target string) Dialer) *Endpoint {
 	e := &Endpoint{
-		Address: rand.Uint64() | 1, run: func(s *stream) { s.run(ctx) }, publish: publish, accept: accept,
-		resets: make(chan header, window), streams: map[uint64]*stream{},
+		Address: rand.Uint64() | 1, // The lowest bit is set so that the address is never Acceptors, which is 0.
+		run:     func(s *stream) { s.run(ctx) },
+		publish: publish,
+		accept:  accept,
+		resets:  make(chan header, window),
+		streams: map[uint64]*stream{},
 	}
 	go func() {
 		for {
@@ -124,7 +128,7 @@ func (e *Endpoint) Deliver(message []byte) {
 			e.start(&stream{id: p.Stream, peer: p.From, dial: dial})
 		}
 	case p.Kind == kindData || p.Kind == kindAck:
-		e.reset(p.From, p.Stream)
+		e.reset(p.From, p.Stream) // The stream is unknown here, so make the peer end it.
 	}
 }
 

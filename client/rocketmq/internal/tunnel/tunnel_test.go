@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// broker loses, repeats and reorders messages, and hands each to all endpoints.
+// broker is a fake message broker that loses, duplicates and reorders messages. It broadcasts to all endpoints.
 type broker struct {
 	mu        sync.Mutex
 	random    *rand.Rand
@@ -37,7 +37,7 @@ func (b *broker) publish(_ uint64, message []byte) {
 	}
 }
 
-// connect dials a server, which two endpoints offer.
+// connect creates one dialing and two accepting endpoints, and dials a server that both acceptors offer.
 func connect(t *testing.T, seed uint64, serve func(net.Conn)) (*broker, net.Conn) {
 	b := &broker{random: rand.New(rand.NewPCG(seed, 0))}
 	accept := func(string) Dialer {
@@ -56,7 +56,7 @@ func connect(t *testing.T, seed uint64, serve func(net.Conn)) (*broker, net.Conn
 	return b, conn
 }
 
-// requireNoStreams passes the simulated time after which every stream must have ended.
+// requireNoStreams advances the simulated time until every stream must have ended, and checks that none is left.
 func (b *broker) requireNoStreams(t *testing.T) {
 	<-time.After(2 * silence)
 	for _, e := range b.endpoints {

@@ -84,6 +84,7 @@ func (s *source) readDirective(at token.Position, text string) directive {
 			s.problems.add(at, "%s: %v", word, err)
 		}
 	}
+	// The name and the phase-two methods are required.
 	for _, p := range append([]phase{{"name", d.name}}, d.phases()...) {
 		if p.method == "" && !slices.Contains(given, p.key) {
 			s.problems.add(at, "%s= is missing", p.key)

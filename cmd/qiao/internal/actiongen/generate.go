@@ -66,7 +66,7 @@ type writer struct {
 	*source
 	body    bytes.Buffer
 	actions []Action
-	// used holds the names of the packages that the generated code refers to, and so must import.
+	// usedPackages holds the names of the packages that the generated code refers to, and so must import.
 	used map[string]bool
 }
 
@@ -186,6 +186,7 @@ func passed(a action, method string) string {
 	return args
 }
 
+// writeRegistration writes the statements of the Register function that register one action and store its handle.
 func (w *writer) writeRegistration(i *annotated, a action) {
 	arg := w.argument(i, a)
 	takes := "ctx context.Context, arg " + arg

@@ -17,7 +17,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write what is generated into testdata")
 
-// golden compares text with a file, or writes it there.
+// golden compares text with the content of a golden file. If the rewrite flag is set, it first writes text to the file.
 func golden(t *testing.T, file string, text []byte) {
 	t.Helper()
 	if *rewrite {
@@ -28,7 +28,7 @@ func golden(t *testing.T, file string, text []byte) {
 	assert.Equal(t, string(want), string(text))
 }
 
-// What is generated is what testdata shows, and go vet compiles it.
+// The generated code must match the golden files in testdata, and must pass go vet.
 func TestGeneratedCode(t *testing.T) {
 	sources, err := filepath.Glob("testdata/ok/*/*.go")
 	require.NoError(t, err)
@@ -68,7 +68,7 @@ func TestActionsAreReported(t *testing.T) {
 	assert.ErrorContains(t, err, "there is no interface Other")
 }
 
-// Every mistake is told with its line, all of a file at once.
+// One run reports all mistakes in a file, each with its line number.
 func TestProblems(t *testing.T) {
 	sources, err := filepath.Glob("testdata/bad/*.go")
 	require.NoError(t, err)
@@ -84,8 +84,7 @@ func TestProblems(t *testing.T) {
 	}
 }
 
-// Whatever the source is, the generator answers with code that parses or with
-// problems.
+// For any input, the generator must return either code that parses or an error of type Problems.
 func FuzzGenerate(f *testing.F) {
 	for _, pattern := range []string{"testdata/ok/*/*.go", "testdata/bad/*.go"} {
 		files, err := filepath.Glob(pattern)
@@ -104,7 +103,8 @@ func FuzzGenerate(f *testing.F) {
 	})
 }
 
-// TestParametersInAnotherOrder: a method of phase two gets each argument under its name. Money would else go to the payer.
+// A phase-two method that declares the same parameters in another order receives its arguments by name. If they were
+// passed by position, the payer and the payee would be swapped.
 func TestParametersInAnotherOrder(t *testing.T) {
 	made, err := actiongen.Generate("bank.go", []byte(`package bank
 		import "context"

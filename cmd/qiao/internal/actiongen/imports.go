@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// own maps the packages that the generator's own code may refer to from their names to their import paths.
+// generatorImports maps the name of each package that the generator itself may use in its output to the import path.
 var own = map[string]string{
 	"context":      "context",
 	"sql":          "database/sql",
@@ -39,8 +39,8 @@ func (w *writer) use(typ string) {
 	})
 }
 
-// writeImports writes the import declaration for all packages in w.used. It takes each path from the source file's
-// imports, or else from the table named own. Missing and conflicting imports are added to w.problems.
+// writeImports writes the import declaration for all packages in w.usedPackages. It takes each path from the source
+// file's imports, or else from generatorImports. Missing and conflicting imports are added to w.problems.
 func (w *writer) writeImports(out *bytes.Buffer) {
 	var std, others []string
 	for _, name := range slices.Sorted(maps.Keys(w.used)) {

@@ -148,7 +148,7 @@ func (s *source) readAction(methods map[string]*ast.Field, m *ast.Field, d direc
 			a.takes[phase.method] = second.params
 		}
 		switch {
-		case !ok:
+		case !ok: // signatureOf has already reported the mistakes
 		case second.result != "":
 			s.problems.add(s.at(other), "%s returns a %s: a method of phase two returns only error", phase.method, second.result)
 		case second.fenced != first.fenced:

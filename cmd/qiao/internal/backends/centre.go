@@ -72,8 +72,8 @@ type centres struct {
 	close func() error
 }
 
-// centresOf adapts the results of a client's New function to the type centres. It is generic because each client's
-// Centre method returns a different concrete type.
+// adaptCentreClient adapts the results of a client's New function to the type centreClient. It is generic because each
+// client's Centre method returns a different concrete type.
 func centresOf[C centre.Source](system interface {
 	Centre(document string) C
 	Close() error

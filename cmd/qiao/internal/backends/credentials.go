@@ -27,8 +27,8 @@ func readPassword(setting, file string) (string, error) {
 }
 
 // passwordReader returns a function that rereads the password file on every call, because the password may change while
-// the server runs. While the file is missing or empty, the function returns the last password that it read, initially
-// first.
+// the server runs. While the file is missing or empty, the function returns the last password that it read, or initial
+// if it has not read a password yet.
 //
 // passwordReader returns nil if there is no file, or if the file can be read only once, such as a pipe.
 func passwordReader(file, first string) func() string {

@@ -32,7 +32,7 @@ type registry struct {
 	open func(password string, secure *tls.Config) (daemon.Registry, error)
 }
 
-// registryOf returns the registry that the configuration selects. named is false if it selects none.
+// selectedRegistry returns the registry that the configuration selects. ok is false if it selects none.
 func registryOf(cfg *config.Config, logger *slog.Logger) (of registry, named bool) {
 	switch strings.ToLower(cfg.RegistryType) {
 	case "etcd3":

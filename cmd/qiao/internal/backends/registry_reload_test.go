@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/server/daemon"
 )
 
-// guarded is a registry that lists a server only with the password of now.
+// guarded is a fake registry that lists a server only if the client was opened with the currently valid password.
 type guarded struct {
 	given string
 	valid *atomic.Value
@@ -38,7 +38,8 @@ func (g *guarded) Announce(ctx context.Context, _ string, state func(error)) err
 func (g *guarded) Resolve(context.Context) ([]string, error) { return []string{g.given}, nil }
 func (g *guarded) Close() error                              { return nil }
 
-// A server is listed again when its registry has another password, as soon as its file has that.
+// After the registry's password has changed, the server is listed again as soon as its password file has the new
+// password.
 func TestTheRegistryGetsANewPassword(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var valid, file, why atomic.Value
@@ -65,7 +66,7 @@ func TestTheRegistryGetsANewPassword(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []string{"second"}, all)
 
-		file.Store("third") // which is of no interest while the server is listed
+		file.Store("third") // the password file is ignored while the server is listed
 		pass()
 		require.Equal(t, "<nil>", why.Load())
 		cancel()

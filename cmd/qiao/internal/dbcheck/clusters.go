@@ -73,7 +73,7 @@ func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster)
 }
 
 // isForeign reports whether transaction x, which had a recent undo record, seems to belong to another cluster. address
-// is the coordinator address in x.
+// is the coordinator address in the XID x.
 //
 // If the address belongs to one of this cluster's nodes, an unknown transaction is more likely lost than foreign. It
 // then counts as foreign only if its undo records have since been deleted.
@@ -89,8 +89,8 @@ func (c Cluster) isForeign(ctx context.Context, db *sql.DB, d schema.Dialect, ad
 	return !known, err
 }
 
-// sample adds the XIDs of the last minute's undo records to seen, grouped by coordinator address, newest first. It
-// skips rows whose log_status is not 0, because these are markers that outlive their transactions.
+// sampleXIDs adds the XIDs of the last minute's undo records to xidsByAddress, grouped by coordinator address, newest
+// first. It skips rows whose log_status is not 0, because these are markers that outlive their transactions.
 func sample(ctx context.Context, db *sql.DB, d schema.Dialect, seen map[string][]string) error {
 	rows, err := db.QueryContext(ctx, "SELECT xid FROM undo_log WHERE log_status = 0 AND log_created > "+minuteAgo[d]+
 		" ORDER BY log_created DESC LIMIT 10000")

@@ -13,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
+// losesPartSuffix is the common ending of the findings about durability.
 const losesPart = " can lose this database's part of committed transactions"
 
 // Durability looks for settings of PostgreSQL, MySQL or MariaDB under which an acknowledged commit can be lost.
@@ -28,6 +29,7 @@ func unsynced(setting, is, want string) Finding {
 	return Finding{Found: setting + " is " + is + ", so a crash" + losesPart, Remedy: "set " + setting + " to " + want}
 }
 
+// asyncReplicasFinding returns the finding for replicas that a commit does not wait for.
 func asynchronous(replicas int, remedy string) Finding {
 	return Finding{Found: fmt.Sprintf("it has asynchronous replicas (%d), and a fail-over to one", replicas) + losesPart, Remedy: remedy}
 }
@@ -87,6 +89,7 @@ func mysqlDurability(ctx context.Context, db *sql.DB) (findings []Finding, err e
 		for _, row := range rows {
 			name := strings.ToLower(fmt.Sprintf("%s", row[0]))
 			value, _ := row[1].([]byte)
+			// Older servers and MariaDB write "master" in these names, where newer MySQL servers write "source".
 			v[strings.Replace(name, "_master_", "_source_", 1)] = string(value)
 		}
 	}

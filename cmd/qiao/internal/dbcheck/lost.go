@@ -103,7 +103,7 @@ func listRecords(ctx context.Context, db *sql.DB, d schema.Dialect, prefix strin
 		if err := rows.Scan(&r.XID, &r.Branch, &r.Written); err != nil {
 			return nil, fmt.Errorf("read undo_log: %w", err)
 		}
-		r.Written = r.Written[:min(len(r.Written), len(time.DateTime))]
+		r.Written = r.Written[:min(len(r.Written), len(time.DateTime))] // drop fractions of a second
 		if strings.HasPrefix(r.XID, prefix) {
 			records[r.XID] = append(records[r.XID], r)
 		}

@@ -67,10 +67,12 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
 	rows = slices.DeleteFunc(rows, func(row []any) bool { return text(row[0]) == "undo_log" || text(row[0]) == "qiao_resource" })
+
 	spots, err := catalogue.BlindSpots(ctx, conn)
 	if err != nil {
 		return nil, fmt.Errorf("read the user's privileges: %w", err)
 	}
+	// An error in reading hidden writes or routines does not stop the survey. The first of them is returned at the end.
 	hidden, unread := meta.HiddenWrites(ctx, conn, d)
 	for _, write := range hidden {
 		spots = append(spots, write.Hazard())
@@ -100,7 +102,7 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 		case err == nil:
 			findings = append(findings, refusals(table)...)
 			findings = append(findings, refusedCascades(table, child)...)
-		case session.PingContext(ctx) != nil:
+		case session.PingContext(ctx) != nil: // the connection is lost, so the table is not the cause
 			return findings, err
 		case !errors.Is(err, meta.ErrNoTable):
 			findings = append(findings, refusal("refuses", name, schema.Hazard{
@@ -143,7 +145,7 @@ func refusals(table *schema.Table) (findings []Finding) {
 }
 
 // refusedCascades returns a finding for each DELETE or UPDATE on table that foreign keys may cascade to a table which
-// AT cannot protect. child looks up the table that has a given foreign key.
+// AT cannot protect. lookupChild returns the table that has a given foreign key.
 func refusedCascades(table *schema.Table, child func(schema.Reference) (*schema.Table, error)) (findings []Finding) {
 	check := func(h schema.Hazard, updated []string) {
 		for _, r := range at.CascadeRefusals(table, updated, child) {

@@ -73,6 +73,8 @@ func oldestDue(ctx context.Context) (since time.Time) {
 	return since
 }
 
+// describeSetAside returns the end of a finding, with details of the oldest message that is set aside. It returns "" if
+// that message cannot be read.
 func describeSetAside(ctx context.Context, box *outbox.Outbox) string {
 	first, err := box.SetAside(ctx, 1)
 	if err != nil || len(first) == 0 {

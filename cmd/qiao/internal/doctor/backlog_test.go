@@ -12,7 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Each database has its own error for a missing table, which must not become a finding.
+// A database without outbox or saga tables must produce no finding. Each database reports a missing table with a
+// different error, so the test uses real databases.
 func TestBacklogsOfRealDatabases(t *testing.T) {
 	for driver, newDatabase := range map[string]func(testing.TB) string{"mysql": testenv.MariaDB, "pgx": testenv.PostgreSQL} {
 		t.Run(driver, func(t *testing.T) {

@@ -82,8 +82,8 @@ func (d *doctor) checkUse(ctx context.Context, db *sql.DB) {
 	d.checkLost(ctx, db, dialect)
 }
 
-// notes records the results of a dbcheck check as notes, which never make the command fail. If there are no findings
-// and no error, it records the message fine.
+// addNotes records the results of a dbcheck check as notes, which never make the command fail. If there are no findings
+// and no error, it records that the check has passed, with passMessage as the text.
 func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine string) {
 	for _, f := range found {
 		d.findings = append(d.findings, Finding{

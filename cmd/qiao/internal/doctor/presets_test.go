@@ -36,7 +36,8 @@ func TestDoctorNotesServicesWithoutAPreset(t *testing.T) {
 	assert.Contains(t, findings[0].Remedy, "Preset: 2")
 }
 
-// The list has no preset for Java clients, for older SDKs, and for any client of an older server.
+// The list of services shows no preset for Java clients, for older SDKs, or for any client of an older server. Doctor
+// must not advise those services to set a preset.
 func TestDoctorGivesNoAdviceForAnUnknownPreset(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

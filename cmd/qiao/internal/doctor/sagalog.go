@@ -54,6 +54,7 @@ func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
 	}
 }
 
+// reportSagaBacklog reports sagas that no replica runs, and sagas whose end has not been reported to the coordinator.
 func (d *doctor) reportSagaBacklog(b sagalog.Backlog) {
 	if b.Orphaned > 0 { // a deployment does not cause orphans, so there is no reason to wait
 		d.problem("saga log", fmt.Sprintf("running sagas that have no owner: %d; releases up to 0.5.0 could leave such sagas behind", b.Orphaned),
@@ -123,6 +124,7 @@ func describeRetries(sagas []sagalog.Summary) string {
 	return text
 }
 
+// checkStepsInDoubt reports succeeded sagas that have a step whose outcome is unknown.
 func (d *doctor) checkStepsInDoubt(ctx context.Context, cfg sagalog.Config) error {
 	sagas, err := listSagas(ctx, cfg, sagalog.Filter{InDoubt: true})
 	if err != nil || len(sagas) == 0 {
@@ -136,6 +138,7 @@ func (d *doctor) checkStepsInDoubt(ctx context.Context, cfg sagalog.Config) erro
 	return nil
 }
 
+// checkUnreadSignals reports sagas that ended without reading all of their signals.
 func (d *doctor) checkUnreadSignals(ctx context.Context, cfg sagalog.Config) error {
 	sagas, err := listSagas(ctx, cfg, sagalog.Filter{UnreadSignals: true})
 	if err != nil || len(sagas) == 0 {
@@ -149,6 +152,7 @@ func (d *doctor) checkUnreadSignals(ctx context.Context, cfg sagalog.Config) err
 	return nil
 }
 
+// checkEarlySignals reports signals that have waited longer than staleSignalAge for their saga to start.
 func (d *doctor) checkEarlySignals(ctx context.Context, cfg sagalog.Config) error {
 	signals, err := sagalog.EarlySignals(ctx, cfg, "")
 	if err != nil {

@@ -46,7 +46,8 @@ func TestAnOldOrphanDoesNotMakeADeploymentLookStuck(t *testing.T) {
 	})
 }
 
-// The notice that schedules these retries is the same as that of an end which the coordinator has not acknowledged.
+// The saga log schedules the retries of a compensation after a success with the same notice that it uses for an end
+// that the coordinator has not acknowledged. Doctor must not confuse the two cases.
 func TestRetriesAfterASuccessAreNoUnreportedEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := bubble.NewServer(t)

@@ -21,7 +21,7 @@ const (
 	minSampleAge = time.Minute
 	// maxSamplePages limits how many pages of transactions are searched for an application's sagas.
 	maxSamplePages = 10
-	// maxSampling is how many applications are sampled concurrently.
+	// maxConcurrentSamples is how many applications are sampled concurrently.
 	maxSampling = 8
 )
 
@@ -115,6 +115,8 @@ func (d *doctor) openSagas(ctx context.Context, engine sagaEngine) (xids []strin
 	return xids[:min(len(xids), sampleSize)], nil
 }
 
+// reportSample records a finding if an application cannot read some of its sampled sagas. The finding is a problem if
+// the application can read none of them, and otherwise a note.
 func (d *doctor) reportSample(engine sagaEngine, s sagaSample) {
 	if s.err != nil {
 		d.note("sagas", fmt.Sprintf("it is unknown whether %s can read its sagas: %v", engine.application, s.err), "run the command again")

@@ -21,6 +21,7 @@ func (d *doctor) checkServers(ctx context.Context) {
 		return
 	}
 	d.checkAccounts(ctx)
+
 	nodes := map[string][]string{o.Version: {d.Server}}
 	for _, n := range o.Nodes {
 		d.nodes = append(d.nodes, n.Address)
@@ -37,6 +38,7 @@ func (d *doctor) checkServers(ctx context.Context) {
 		d.checkNode(ctx, d.OwnNode)
 	}
 	d.checkVersions(nodes)
+
 	for _, w := range o.Warnings {
 		d.problem(subjectOf(w), w.Found, w.Remedy)
 	}
@@ -44,6 +46,7 @@ func (d *doctor) checkServers(ctx context.Context) {
 		d.note(subjectOf(n), n.Found, n.Remedy)
 	}
 	d.checkHazards(o.Hazards)
+
 	stuck := d.checkStuck(ctx, &o)
 	if o.Lingering > 0 {
 		d.note("transactions", fmt.Sprintf("they take long, or a service hangs: %d have used up half of their time without a decision", o.Lingering),
@@ -138,8 +141,8 @@ func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Over
 	return o, true
 }
 
-// checkVersions adds a note if the nodes run different versions. nodes maps each version to the addresses that run it.
-// Mixed versions are normal during an upgrade, and otherwise mean that an upgrade was left unfinished.
+// checkVersions adds a note if the nodes run different versions. Mixed versions are normal during an upgrade, and
+// otherwise mean that an upgrade was left unfinished.
 func (d *doctor) checkVersions(nodes map[string][]string) {
 	if len(nodes) < 2 {
 		return

@@ -83,7 +83,8 @@ type shop struct {
 	stop         func()
 }
 
-// startShop starts the sagas. The first attempts of their step fail, as many as halts, and the coordinator retries those.
+// startShop starts a replica and its sagas. The first failedAttempts attempts of the sagas' step fail, and the
+// coordinator retries the affected sagas.
 func startShop(t *testing.T, s *bubble.Server, dsn string, halts int32) *shop {
 	pool := bubble.OpenPool(t, dsn)
 	require.NoError(t, sagalog.CreateTables(t.Context(), pool.DB))
@@ -125,7 +126,8 @@ func startShop(t *testing.T, s *bubble.Server, dsn string, halts int32) *shop {
 	return r
 }
 
-// To the coordinator, a saga that a retried commit has resumed is being committed for as long as it waits.
+// A saga that was resumed by a retried commit keeps the status CommitRetrying at the coordinator for as long as it
+// waits. Doctor must not report it as stuck.
 func TestResumedSagasThatWaitAreNoProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := bubble.NewServer(t)
@@ -165,13 +167,14 @@ func TestSagasOfALog(t *testing.T) {
 
 		r.stop()
 		time.Sleep(time.Minute)
-		requireOne(t, `^ok`, check(t, s, dsn, "saga log")) // as in a deploy
+		requireOne(t, `^ok`, check(t, s, dsn, "saga log")) // a short absence is normal during a deployment
 		time.Sleep(5 * time.Minute)
 		requireOne(t, `^problem: sagas that no replica runs: 4, some of them for 6m`, check(t, s, dsn, "saga log"))
 	})
 }
 
-// The coordinator does not know of it, because its transaction has ended. The engine retries by itself.
+// The coordinator does not know about a compensation that fails after the saga has succeeded, because the global
+// transaction has already ended. The saga engine retries the compensation by itself.
 func TestAFailedCompensationAfterASuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := bubble.NewServer(t)
@@ -184,7 +187,7 @@ func TestAFailedCompensationAfterASuccess(t *testing.T) {
 		_, err := r.engine.Compensate(t.Context(), id, nil)
 		require.NoError(t, err)
 		time.Sleep(10 * time.Minute)
-		synctest.Wait() // a retry may be due at this very moment, and the saga runs until that has failed
+		synctest.Wait() // a retry may be due right now, and the saga counts as running until the retry has failed
 		requireOne(t, `^note: sagas that are half undone: 1, such as `+id+`; being retried by the engines: 1$`, check(t, s, dsn, "saga log"))
 
 		r.releaseFails.Store(false)

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// servers behave as their names say, and record which of them get a request other than a probe.
+// servers is a fake transport whose servers behave according to their host names. It records which servers receive a
+// request other than a probe.
 type servers struct{ asked []string }
 
 func (s *servers) RoundTrip(r *http.Request) (*http.Response, error) {

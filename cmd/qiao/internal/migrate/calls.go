@@ -47,8 +47,8 @@ func (r *rewriter) needsPgx() {
 	r.leave(r.file.Name, "", do)
 }
 
-// opens reports whether n is the driver name argument of a call to sql.Open. The method open rewrites such calls as a
-// whole.
+// isSQLOpenDriverArg reports whether n is the driver name argument of a call to sql.Open. rewriteSQLOpen rewrites such
+// calls as a whole.
 func (r *rewriter) opens(n ast.Node, stack []ast.Node) bool {
 	call, ok := parent(stack).(*ast.CallExpr)
 	if !ok || len(call.Args) != 2 || call.Args[0] != n {

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// What is written compiles with the SDK as it is now. The program is compiled as if it were in this
-// directory, so that it needs no module of its own.
+// The migrated code must compile with the current SDK. An overlay makes the program appear to be in this directory, so
+// that it needs no module of its own.
 func TestWhatIsWrittenCompiles(t *testing.T) {
 	testenv.Integration(t)
 	here, err := os.Getwd()

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// harness is a function in which each call of the documentation can stand.
+// harness is a program into which each example call from the documentation can be inserted.
 const harness = `package main
 
 import (
@@ -34,7 +34,8 @@ func example(ctx context.Context, f tm.CallbackWithCtx, dsn, x string, id int, s
 }
 `
 
-// The page puts old calls beside what they become, and names what is left.
+// docs/from-seata-go.md must agree with the rules. The page shows each old call beside its replacement, and names the
+// calls that remain manual tasks.
 func TestThePageAgrees(t *testing.T) {
 	page, err := os.ReadFile("../../../../docs/from-seata-go.md")
 	require.NoError(t, err)
@@ -42,7 +43,7 @@ func TestThePageAgrees(t *testing.T) {
 	require.Greater(t, len(rows), 12)
 	for _, row := range rows {
 		if strings.HasPrefix(row[1], "bac.") || strings.HasPrefix(row[1], "tm.GetBusiness") {
-			continue // by hand
+			continue // these calls are manual tasks
 		}
 		dir := t.TempDir()
 		write(t, dir, "go.mod", "module example.com/m\n")
@@ -53,7 +54,8 @@ func TestThePageAgrees(t *testing.T) {
 		require.GreaterOrEqual(t, i, 0)
 		assert.Contains(t, string(plan.Files[i].New), "\t"+row[2]+"\n", row[1])
 	}
-	// The kinds of propagation and the lines of a log are rewritten like their neighbours.
+	// The page need not name every key. Propagation modes and logging calls, for example, are rewritten like similar
+	// names that it shows.
 	alike := regexp.MustCompile(`^tm\.(Required|RequiresNew|NotSupported|Supports|Never|Mandatory|Propagation|CallbackWithCtx)$|^util/log\.|^constant\.|^datasource/sql\.|^rm\.|^client\.Init$|TCCServiceProxy$`)
 	for _, key := range slices.Sorted(maps.Keys(rules)) {
 		name := key[strings.LastIndexByte(key, '.')+1:]

@@ -76,10 +76,11 @@ func (r *rewriter) replaced(n ast.Node) bool {
 // unused returns the imports to remove. These are the imports that the edits leave without any use, and blank imports
 // of seata-go. If it cannot determine whether a dot import is still needed, it adds a manual task.
 func (r *rewriter) unused() map[*ast.ImportSpec]bool {
-	lost := map[string]int{}
-	used := map[string]int{}
-	dotted := map[string]int{}
-	unknown := false
+	// The three maps count uses of packages, by import path.
+	lost := map[string]int{}   // uses that an edit replaces
+	used := map[string]int{}   // remaining uses with a package qualifier
+	dotted := map[string]int{} // remaining uses through a dot import
+	unknown := false           // whether an exported name could not be resolved, and so may come from a dot import
 	r.eachName(func(id *ast.Ident, target string) {
 		found := r.info.Uses[id]
 		switch {
@@ -98,7 +99,7 @@ func (r *rewriter) unused() map[*ast.ImportSpec]bool {
 		case err != nil:
 		case spec.Name != nil && spec.Name.Name == "_":
 			gone[spec] = forEffect(spec)
-		case lost[target] == 0:
+		case lost[target] == 0: // the edits do not affect this import
 		case spec.Name == nil || spec.Name.Name != ".":
 			gone[spec] = used[target] == 0
 		case dotted[target] == 0 && unknown:
@@ -143,7 +144,8 @@ func (r *rewriter) eachName(f func(id *ast.Ident, target string)) {
 	ast.Inspect(r.file, look)
 }
 
-// count counts one use of the package target, in lost if an edit replaces the use, and otherwise in used.
+// countUse counts one use of the package target. It increments replacedUses if an edit replaces the use, and otherwise
+// remainingUses.
 func count(replaced bool, target string, lost, used map[string]int) {
 	if replaced {
 		lost[target]++
@@ -237,8 +239,8 @@ func baseName(target string) string {
 	return base
 }
 
-// changeImports removes the imports in gone and adds the import lines in added. It keeps standard library imports and
-// other imports in separate groups.
+// changeImports removes the imports in removedImports and adds the import lines in added. It keeps standard library
+// imports and other imports in separate groups.
 func (r *rewriter) changeImports(gone map[*ast.ImportSpec]bool, added []string) {
 	lines := map[bool][]string{} // the key is true for the standard library
 	for _, line := range added {
@@ -277,7 +279,7 @@ func (r *rewriter) isStandard(importLine string) bool {
 
 // addImports inserts import lines of one group: the standard library if standard is true, and otherwise all other
 // packages. The lines preferably replace an import of the same group that is being removed, and otherwise follow an
-// import that stays. A replaced import is deleted from gone, so that it is not removed a second time.
+// import that stays. A replaced import is deleted from removedImports, so that it is not removed a second time.
 func (r *rewriter) addImports(lines []string, standard bool, gone map[*ast.ImportSpec]bool) {
 	var going, goingOther, staying, stayingOther *ast.ImportSpec
 	for _, spec := range r.file.Imports {

@@ -13,7 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Each file of testdata has programs in the manner of seata-go's users, and what becomes of them.
+// Each file in testdata holds programs that are written in the style of seata-go's users, and the expected result of
+// their migration.
 func TestPrograms(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		dir := t.TempDir()
@@ -60,7 +61,7 @@ import "seata.apache.org/seata-go/pkg/client"
 func main() { client.InitPath("seatago.yml") }
 `
 
-// Windows' line ends, a byte-order mark and a file's rights stay.
+// The migration preserves CRLF line endings, a byte-order mark and the file's permissions.
 func TestFormOfFiles(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "go.mod", "module example.com/m\n")
@@ -79,7 +80,7 @@ func TestFormOfFiles(t *testing.T) {
 	assert.Equal(t, os.FileMode(0o755), info.Mode())
 }
 
-// When a file cannot be written, the others are as they were, and no draft is left.
+// If one file cannot be written, all other files stay unchanged, and no temporary file remains.
 func TestAllOrNone(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "go.mod", "module example.com/m\n")
@@ -94,7 +95,7 @@ func TestAllOrNone(t *testing.T) {
 	plan, err = New(dir, "latest")
 	require.NoError(t, err)
 	plan.Files[2].New = bytes.Clone(plan.Files[2].New)
-	plan.Files = append(plan.Files, File{Name: "a", New: []byte("x")}) // a directory is in its place
+	plan.Files = append(plan.Files, File{Name: "a", New: []byte("x")}) // writing fails, because "a" is a directory
 	require.ErrorContains(t, plan.Write(), "as they were")
 	for name, want := range map[string]string{"a/main.go": small, "b/main.go": small + "// edited\n"} {
 		got, err := os.ReadFile(filepath.Join(dir, name))

@@ -75,6 +75,7 @@ func New(dir, version string) (*Plan, error) {
 			}
 		}
 	}
+
 	p.Found = len(p.Files)+len(p.Left) > 0
 	if p.Found {
 		left, err := t.leftInSettings(configured)
@@ -90,6 +91,7 @@ func New(dir, version string) (*Plan, error) {
 			}
 		}
 	}
+
 	slices.SortFunc(p.Files, func(a, b File) int { return cmp.Compare(a.Name, b.Name) })
 	slices.SortStableFunc(p.Left, func(a, b Left) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
@@ -128,6 +130,8 @@ func (p *Plan) take(r *rewriter) (configured []string, err error) {
 	if !bytes.Equal(text, r.text) {
 		p.Files = append(p.Files, File{Name: r.source.name, Old: r.form.bytes(r.text), New: r.form.bytes(text)})
 	}
+
+	// ".y" matches both ".yml" and ".yaml".
 	ast.Inspect(r.file, func(n ast.Node) bool {
 		if literal, ok := n.(*ast.BasicLit); ok && strings.Contains(literal.Value, ".y") {
 			configured = append(configured, path.Base(strings.Trim(literal.Value, "\"`")))

@@ -65,6 +65,7 @@ func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
 			return true
 		})
 	}
+
 	pkg := u.check(p.path, files, u, info)
 	for _, s := range p.sources {
 		r := &rewriter{

@@ -119,11 +119,12 @@ func callBecomes(text string) rule {
 	}
 }
 
-// byHand returns a rule that changes nothing, and adds a manual task with the instruction do.
+// manualTaskRule returns a rule that changes nothing, and adds a manual task with the given instruction.
 func byHand(do string) rule {
 	return func(r *rewriter, n ast.Expr, _ []ast.Node) { r.leave(n, string(r.written(n)), do) }
 }
 
+// renameMemberRule returns a rule that gives a field or method a new name.
 func renamed(name string) rule {
 	return func(r *rewriter, n ast.Expr, _ []ast.Node) {
 		if selector, ok := n.(*ast.SelectorExpr); ok {
@@ -179,6 +180,8 @@ func isGlobalTx(r *rewriter, n ast.Expr, stack []ast.Node) {
 	r.insert(call.End(), after)
 }
 
+// newTCCServiceProxy rewrites tcc.NewTCCServiceProxy to tcc.RegisterService, which also takes a context and the
+// resource manager.
 func newTCCServiceProxy(r *rewriter, n ast.Expr, stack []ast.Node) {
 	call := callOf(n, stack)
 	if call == nil || len(call.Args) != 1 {
@@ -223,6 +226,8 @@ func noLockRetry(r *rewriter, n ast.Expr, stack []ast.Node) {
 		return
 	}
 	literal := stack[len(stack)-2].(*ast.CompositeLit)
+	// Remove the pair together with the comma that separates it from the next element, or else from the previous
+	// element.
 	for i, element := range literal.Elts {
 		switch {
 		case element != pair:
@@ -243,8 +248,8 @@ func nameOf(n ast.Expr) string {
 	return n.(*ast.Ident).Name
 }
 
-// ginFallback is the Left.What of the task to set ContextWithFallback, which is added if ginMiddleware cannot find the
-// router. rewriteUnit removes these tasks if the package sets the field elsewhere.
+// ginFallback is the Left.What of the task to set ContextWithFallback, which is added if rewriteGinMiddleware cannot
+// find the router. rewriteUnit removes these tasks if the package sets the field elsewhere.
 const ginFallback = "integration/gin.TransactionMiddleware"
 
 // ginMiddleware replaces seata-go's gin middleware with Qiao's. It also sets ContextWithFallback on the router, so that

@@ -41,7 +41,7 @@ type source struct {
 	name   string // relative to the tree, with slashes
 	module *module
 	form   form
-	// text is the file's content as it was parsed, after textOf has normalized it.
+	// text is the file's content as it was parsed, after normalizeText has converted it.
 	text []byte
 	file *ast.File
 	// broken is the syntax error, if the file has any.
@@ -54,8 +54,8 @@ type form struct{ mark, crlf bool }
 
 var byteOrderMark = []byte("\xef\xbb\xbf")
 
-// textOf removes the byte-order mark, converts CRLF to LF, and returns the text with its original form. Mixed line
-// endings are left unchanged.
+// normalizeText removes the byte-order mark, converts CRLF to LF, and returns the text and its original encoding. Mixed
+// line endings are left unchanged.
 func textOf(data []byte) ([]byte, form) {
 	var f form
 	data, f.mark = bytes.CutPrefix(data, byteOrderMark)
@@ -67,7 +67,7 @@ func textOf(data []byte) ([]byte, form) {
 	return data, f
 }
 
-// bytes reverses textOf.
+// restore reverses normalizeText.
 func (f form) bytes(text []byte) []byte {
 	if f.crlf {
 		text = bytes.ReplaceAll(text, []byte("\n"), []byte("\r\n"))

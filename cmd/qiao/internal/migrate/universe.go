@@ -30,7 +30,7 @@ var seataRoots = []string{
 	"github.com/seata/seata-go/",
 }
 
-// seataPackage reports whether importPath belongs to seata-go. If so, below is the package's path below pkg/, such as
+// seataPackage reports whether importPath belongs to seata-go. If so, subPath is the package's path below pkg/, such as
 // "rm/tcc".
 func seataPackage(importPath string) (below string, ok bool) {
 	for _, root := range seataRoots {
@@ -45,7 +45,7 @@ func seataPackage(importPath string) (below string, ok bool) {
 // All other packages stay unknown.
 type universe struct {
 	tree *tree
-	// known caches packages by import path. The entry is nil while a package is being checked, and for a package
+	// packages caches packages by import path. The entry is nil while a package is being checked, and for a package
 	// without source.
 	known map[string]*types.Package
 	// members maps the fields and methods of seata-go's types to their qualified names, such as "tm.GtxConfig.Name".
@@ -129,7 +129,7 @@ func (u *universe) check(importPath string, files []*ast.File, from types.Import
 	return p
 }
 
-// nameMembers adds the fields and methods of a seata-go package to u.members.
+// indexMembers adds the fields and methods of a seata-go package to u.members.
 func (u *universe) nameMembers(below string, p *types.Package) {
 	for _, name := range p.Scope().Names() {
 		declared, ok := p.Scope().Lookup(name).(*types.TypeName)

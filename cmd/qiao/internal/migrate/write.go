@@ -38,7 +38,7 @@ func (p *Plan) Write() (err error) {
 	var drafts, written []string
 	defer func() {
 		for _, draft := range drafts {
-			_ = os.Remove(draft) // fails harmlessly if the draft was renamed
+			_ = os.Remove(draft) // fails harmlessly if the temporary file was renamed
 		}
 		if err != nil {
 			err = errors.Join(err, p.restore(len(written)))

@@ -95,6 +95,7 @@ func (f *classicFile) next() (packet, error) {
 	if _, err := io.ReadFull(f.in, header[:]); err != nil {
 		return packet{}, endOf(err, "the header of a packet")
 	}
+	// A packet header has four 32-bit fields: seconds, fraction of a second, captured length and original length.
 	seconds := f.order.Uint32(header[:])
 	fraction := f.order.Uint32(header[4:])
 	if !f.nano {

@@ -92,7 +92,7 @@ type flow struct {
 	started bool      // a Data has been emitted
 	syn     bool      // the SYN was captured
 	next    uint32    // next expected sequence number
-	cut     int64     // number of missing bytes just before next
+	cut     int64     // number of missing bytes just before nextSeq
 	// gap is true if the next Data follows missing bytes.
 	gap     bool
 	waiting []segment // out-of-order segments, sorted by sequence number
@@ -138,8 +138,8 @@ func (a *assembler) begin(key direction, next uint32) *flow {
 	return f
 }
 
-// take emits the payload of a segment that starts at or before f.next. It drops retransmitted bytes that were already
-// emitted.
+// deliver emits the payload of a segment that starts at or before f.nextSeq. It drops retransmitted bytes that were
+// already emitted.
 func (a *assembler) take(f *flow, s segment) {
 	old := int(f.next - s.seq)
 	whole := len(s.data) + s.cut

@@ -30,7 +30,7 @@ type ngFile struct {
 
 type ngInterface struct {
 	link uint32
-	// perSecond is the number of timestamp ticks in a second.
+	// ticksPerSecond is the resolution of the interface's timestamps.
 	perSecond float64
 }
 
@@ -94,8 +94,8 @@ func (f *ngFile) section(length []byte) (uint32, []byte, error) {
 	return sectionHeader, body, err
 }
 
-// rest reads the remainder of a block whose total size is length and whose first read bytes have been consumed. It
-// drops the trailing length field.
+// readBody reads the remainder of a block. length is the block's total size, and consumed is the number of its bytes
+// that have already been read. It drops the trailing length field.
 func (f *ngFile) rest(length, read uint32) ([]byte, error) {
 	if length < read+4 || length%4 != 0 || length > maxPacket {
 		return nil, fmt.Errorf("%w: a block of %d bytes", ErrFormat, length)
@@ -138,7 +138,8 @@ func resolution(b byte) float64 {
 	return math.Pow10(int(b))
 }
 
-// enhanced parses an enhanced packet block.
+// parseEnhancedPacket parses an enhanced packet block. Its body begins with five 32-bit fields: the interface's index,
+// the high and low halves of the timestamp, the captured length and the original length. The packet's data follows.
 func (f *ngFile) enhanced(body []byte) (packet, error) {
 	if len(body) < 20 || int64(f.order.Uint32(body)) >= int64(len(f.interfaces)) {
 		return packet{}, fmt.Errorf("%w: a packet of an interface that is not described", ErrFormat)

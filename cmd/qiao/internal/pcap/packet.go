@@ -15,7 +15,7 @@ type segment struct {
 	syn      bool
 	fin, rst bool
 	data     []byte
-	// cut is the number of payload bytes that the capture truncated.
+	// truncatedBytes is the number of payload bytes that were not captured.
 	cut int
 }
 
@@ -48,7 +48,7 @@ func network(link uint32, b []byte) ([]byte, error) {
 		return afterEther(b, 12)
 	case linkNull, linkLoop: // The header is an address family. It is ignored, because its values differ between systems.
 		return after(b, 4), nil
-	case linkRaw, linkIPv4, linkIPv6, 12, 14:
+	case linkRaw, linkIPv4, linkIPv6, 12, 14: // 12 and 14 are platform-specific numbers for raw IP
 		return b, nil
 	case linkCooked:
 		return afterEther(b, 14)
@@ -61,8 +61,8 @@ func network(link uint32, b []byte) ([]byte, error) {
 	return nil, fmt.Errorf("%w: %d; capture on Ethernet, loopback or \"any\"", ErrLink, link)
 }
 
-// afterEther returns the IP packet that follows the EtherType at offset at, skipping VLAN tags. It returns nil for
-// other protocols.
+// afterEtherType returns the IP packet that follows the EtherType at the given offset, skipping VLAN tags. It returns
+// nil for other protocols.
 func afterEther(b []byte, at int) ([]byte, error) {
 	for len(b) >= at+2 {
 		kind := binary.BigEndian.Uint16(b[at:])
@@ -79,6 +79,7 @@ func afterEther(b []byte, at int) ([]byte, error) {
 
 func isIP(kind uint16) bool { return kind == etherIPv4 || kind == etherIPv6 }
 
+// skipBytes returns b without its first n bytes, or nil if b is shorter than that.
 func after(b []byte, n int) []byte {
 	if len(b) < n {
 		return nil
@@ -86,8 +87,8 @@ func after(b []byte, n int) []byte {
 	return b[n:]
 }
 
-// internet is a parsed IP packet. data is its payload, and cut is the number of payload bytes that the capture
-// truncated.
+// ipPacket is a parsed IP packet. data is its payload, and truncatedBytes is the number of payload bytes that the
+// capture truncated.
 type internet struct {
 	from, to netip.Addr
 	protocol byte

@@ -17,8 +17,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// streams gathers the bytes of each direction under its ports, and marks what is
-// missing.
+// streams reads a capture file, and returns the bytes of each direction under a key such as "1>2", which holds the
+// source and destination ports. In the text, "^" marks the start of a connection, "$" its end, and "[n]" a gap of n
+// bytes.
 func streams(tb testing.TB, file []byte) (map[string]string, Counts, error) {
 	tb.Helper()
 	got := map[string]string{}
@@ -52,7 +53,7 @@ func load(tb testing.TB, name string) []byte {
 	return b
 }
 
-// Whatever the link and the file format, the same bytes come out.
+// The same byte streams are extracted for every link type and file format.
 func TestRealCapturesHoldWholeConnections(t *testing.T) {
 	var first map[string]string
 	for _, name := range []string{"ethernet.pcap", "ethernet.pcapng", "ethernet-nanosecond.pcap", "cooked.pcap", "cooked2.pcap"} {
@@ -98,7 +99,7 @@ func TestTimesAreThoseOfThePackets(t *testing.T) {
 	}
 }
 
-// one is a segment of a made connection, of which to is a port.
+// testSegment describes a segment of a synthetic connection. The field to is the destination port.
 type one struct {
 	flags byte
 	seq   uint32
@@ -113,7 +114,7 @@ const (
 	rst = 4
 )
 
-// capture writes a pcap file of raw IPv4 packets.
+// capture returns a pcap file that holds the segments as raw IPv4 packets.
 func capture(segments []one) []byte {
 	b := binary.LittleEndian.AppendUint32(nil, 0xa1b2c3d4)
 	b = append(b, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0)
@@ -160,7 +161,7 @@ func TestSegmentsAreBroughtIntoOrder(t *testing.T) {
 	}
 }
 
-// Many segments, shuffled and repeated, are the text that they were cut from.
+// Segments that arrive shuffled and duplicated are reassembled into the original text.
 func TestShuffledSegments(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var text strings.Builder
@@ -177,7 +178,7 @@ func TestShuffledSegments(t *testing.T) {
 	require.Equal(t, "^"+text.String()+"$", got["1>2"])
 }
 
-// A segment that never comes is given up before it has cost much memory.
+// The assembler stops waiting for a missing segment before the buffered segments use much memory.
 func TestWaitingIsBounded(t *testing.T) {
 	segments := []one{{syn, 9, "", 0, 0}}
 	for i := range maxWaiting + 10 {
@@ -251,7 +252,7 @@ func TestDamagedFilesAreNamed(t *testing.T) {
 	}
 }
 
-// No file crashes the reader, makes it loop, or hands out more bytes than it has.
+// No input may make the reader crash, loop forever, or emit more bytes than the file contains.
 func FuzzRead(f *testing.F) {
 	for _, name := range []string{"ethernet.pcapng", "cooked.pcap", "cooked2.pcap"} {
 		f.Add(load(f, name)[:1500])

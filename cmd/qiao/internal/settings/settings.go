@@ -34,7 +34,7 @@ type watcher struct {
 	started config.Config
 	// loaded holds the latest valid settings.
 	loaded *config.Loaded
-	// broken is the error from the latest reload of the file, or nil. While it is set, a restart of the server would
+	// reloadErr is the error from the latest reload of the file, or nil. While it is set, a restart of the server would
 	// fail.
 	broken error
 	change func(daemon.Change) // passes new settings to the server; nil until it runs
@@ -80,7 +80,8 @@ func (w *watcher) applyCentre(settings map[string]string) error {
 	return w.load(sources)
 }
 
-// reloadFile applies the current content of the file.
+// reloadFile applies the current content of the configuration file. If that fails, it logs the error, unless the
+// previous reload failed with the same error.
 func (w *watcher) reloadFile() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

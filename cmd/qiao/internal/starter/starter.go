@@ -190,8 +190,8 @@ func vacant(dir string) error {
 	return nil
 }
 
-// place writes the files to a temporary directory and then moves them to dir, so that dir gets either all files or
-// none. If dir already exists, it is filled and not replaced. It thus keeps its owner, its mode and the links to it,
+// installFiles writes the files to a temporary directory and then moves them to dir, so that dir gets either all files
+// or none. If dir already exists, it is filled and not replaced. It thus keeps its owner, its mode and the links to it,
 // and stays valid as a user's working directory.
 func place(dir string, texts map[string][]byte) error {
 	info, err := os.Stat(dir)

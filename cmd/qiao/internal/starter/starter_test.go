@@ -21,8 +21,9 @@ func valid(dir string) Options {
 	return Options{Name: "order-service", RPC: "grpc", Mode: "at", Dir: dir, Version: "v1.2.3"}
 }
 
-// Every combination, as it is written. cmd/qiao's test compiles and runs each framework and each mode once;
-// that they fit each other in the other combinations, too, is seen here.
+// This test generates and type-checks every combination of RPC framework and mode. The test in cmd/qiao compiles and
+// runs each framework and each mode only once, so this test shows that the templates also fit together in the remaining
+// combinations.
 func TestWhatIsWritten(t *testing.T) {
 	for _, rpc := range RPCs() {
 		for _, mode := range Modes() {
@@ -72,15 +73,15 @@ func TestWhatIsWritten(t *testing.T) {
 	}
 }
 
-// mistakes are what the compiler would say of a package if it knew nothing of those that it imports: what a file
-// wants of another one and is not there, and what two of them declare.
+// typeErrors type-checks a package without loading its imports. It finds names that a file uses but no file declares,
+// and names that two files both declare.
 func mistakes(positions *token.FileSet, files []*ast.File) (found []error) {
 	check := types.Config{Error: func(err error) {
 		if !strings.Contains(err.Error(), "could not import") {
 			found = append(found, err)
 		}
 	}}
-	_, _ = check.Check("main", positions, files, nil) // found has its errors
+	_, _ = check.Check("main", positions, files, nil) // the errors are collected in found
 	return found
 }
 
@@ -136,7 +137,8 @@ func TestWhatIsThereStays(t *testing.T) {
 	assert.FileExists(t, filepath.Join(empty, "go.mod"))
 }
 
-// Somebody who stands in the new directory writes there, and keeps it as it is.
+// An existing empty directory, here the working directory, is filled and not replaced, so it keeps its mode and the
+// links to it.
 func TestADirectoryThatIsThereIsFilled(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "mine")
 	require.NoError(t, os.Mkdir(dir, 0o700))

@@ -21,6 +21,8 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 	return err == nil && strings.HasPrefix(dialect.Text(rows[0][1]), "CREATE TEMPORARY"), nil
 }
 
+// Function inspects the stored functions that call may refer to. If a function's body is hidden from the user, it asks
+// the server whether the function writes.
 func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
 	f := dialect.Function{Remedy: "if it only reads, or gives out numbers, declare it READS SQL DATA"}
 	stored, err := meta.Functions(ctx, q, schema.MySQL, call.Schema, call.Name)

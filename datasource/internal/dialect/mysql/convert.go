@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// cast is a conversion that the server has to compute. sql is the expression, and uses is its number of placeholders,
-// each of which takes arg. column names the target column, for error messages.
+// serverCast is a conversion that the server has to compute. sql is the expression, and each of its placeholders takes
+// arg. column names the target column, for error messages.
 type cast struct {
 	sql    string
 	arg    any
@@ -27,9 +27,9 @@ type cast struct {
 // number matches the texts that MySQL converts to a number without a warning.
 var number = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?$`)
 
-// convert predicts the value that column c holds after v is stored in it without a warning. It returns the value as the
-// column's select list would, or a cast if the server must compute it. It returns nil if the value cannot be predicted
-// with certainty.
+// predictValue predicts the value that column c holds after v is stored in it without a warning. It returns the value
+// as the column's select list would, or a serverCast if the server must compute it. It returns nil if the value cannot
+// be predicted with certainty.
 func convert(table *schema.Table, c schema.Column, v any) any {
 	literal, inText := v.(dialect.Literal)
 	if inText {
@@ -92,6 +92,8 @@ func convertNumber(c schema.Column, v any) any {
 	return text
 }
 
+// convertTemporal returns a serverCast that computes the stored value of a date or time column, or nil if v is neither
+// a text nor a time.
 func convertTemporal(c schema.Column, v any) any {
 	switch v.(type) {
 	case string, []byte:
@@ -104,11 +106,13 @@ func convertTemporal(c schema.Column, v any) any {
 	if baseType(c) == "date" { // the column rounds to seconds first
 		sql = "CAST(CAST(CONCAT(?) AS DATETIME) AS DATE)"
 	}
+	// Build the select list for a column named v, and then put the cast in the place of that name.
 	c.Name = "v"
 	sql = strings.ReplaceAll(image.SelectList(schema.MySQL, "", []schema.Column{c}), "`v`", sql)
 	return cast{sql: sql, arg: v, uses: strings.Count(sql, "?")}
 }
 
+// convertString predicts the stored value of a text or binary column. Its result is like that of predictValue.
 func convertString(table *schema.Table, c schema.Column, v any) any {
 	text, base := dialect.Text(v), baseType(c)
 	length, _ := sizes(c)
@@ -189,6 +193,7 @@ func convertMembers(c schema.Column, v any) any {
 	return strings.Join(given, ",")
 }
 
+// convertBits returns the big-endian bytes that a BIT column stores for v, or nil if v is neither an integer nor bytes.
 func convertBits(c schema.Column, v any) any {
 	bits := make([]byte, 8)
 	switch v := v.(type) {

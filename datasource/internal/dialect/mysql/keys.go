@@ -39,7 +39,7 @@ func (*Dialect) GeneratedKey(i int) string {
 
 func (*Dialect) Interleaves(ctx context.Context, s dialect.Session) (bool, error) {
 	mode, err := dialect.QueryText(ctx, s, "SELECT @@innodb_autoinc_lock_mode")
-	return mode == "2", err
+	return mode == "2", err // mode 2 is "interleaved"
 }
 
 func (*Dialect) ZeroIsKey(ctx context.Context, s dialect.Session) (bool, error) {
@@ -56,6 +56,7 @@ func (*Dialect) Evaluate(expression string) string {
 		"FROM (SELECT CONCAT(" + expression + ") AS v) AS e)"
 }
 
+// Evaluated decodes the hexadecimal text that a column from Evaluate returns.
 func (*Dialect) Evaluated(c schema.Column, v any) (value any, literal string, err error) {
 	kind := dialect.Text(v)[0]
 	digits := dialect.Text(v)[1:]

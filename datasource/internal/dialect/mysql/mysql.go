@@ -32,8 +32,8 @@ type Dialect struct {
 	database string
 	// foldsNames means that names of databases and tables are case-insensitive.
 	foldsNames bool
-	// settings holds the assignments for AT's internal sessions that this server accepts but not every server does.
-	// Each assignment starts with a comma.
+	// extraSettings holds the assignments for AT's internal sessions that this server accepts but not every server
+	// does. Each assignment starts with a comma.
 	settings string
 	// syncSettings holds the assignments that make a session see all committed transactions, including those of other
 	// cluster nodes.
@@ -118,6 +118,7 @@ func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fing
 			"FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'undo_log' AND create_time IS NOT NULL")}
 }
 
+// isOwnDatabase reports whether name refers to the data source's database.
 func (d *Dialect) isDatabase(name string) bool {
 	return name == d.database || d.foldsNames && strings.EqualFold(name, d.database)
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// stagedSize is the smallest value, in bytes, that stage moves into a session variable. No key is this long.
+// minStagedSize is the size, in bytes, of the smallest value that stageLongArgs moves into a session variable. No key
+// is this long.
 const stagedSize = 4096
 
 // checkRow refuses a row that a rollback could not write back within max_allowed_packet. That is the case if one value
@@ -46,8 +47,8 @@ func (d *Dialect) checkRow(table *schema.Table, row image.Row) error {
 	return err
 }
 
-// stage moves the long arguments of a statement into session variables, if the statement might not fit into one packet.
-// It returns the rewritten statement. release lists the assignments that free the variables afterwards.
+// stageLongArgs moves the long arguments of a statement into session variables, if the statement might not fit into one
+// packet. It returns the rewritten statement. release lists the assignments that free the variables afterwards.
 func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.Statement) (_ dialect.Statement, release []string, err error) {
 	size := len(st.SQL)
 	for _, arg := range st.Args {

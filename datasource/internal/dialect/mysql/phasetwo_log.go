@@ -13,9 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// undoTable implements dialect.UndoTable: it builds the statements for the table undo_log.
 type undoTable struct {
 	maxContent int
-	// id is the quoted AUTO_INCREMENT column that Seata's older tables have, or "".
+	// idColumn is the quoted AUTO_INCREMENT column that Seata's older tables have, or "".
 	id string
 }
 

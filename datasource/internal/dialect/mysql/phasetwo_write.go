@@ -15,10 +15,16 @@ import (
 
 func (d *Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{
-		EnterUTC: "SET @qiao_time_zone = @@time_zone, time_zone = '+00:00'", LeaveUTC: "SET time_zone = @qiao_time_zone",
-		LossyJava: true, RetypeKeepsUnit: true, Write: d.write, CheckRow: d.checkRow, MayOverlook: mayOverlook,
-		BitTypes: []string{"bit"}, TimeTypes: []string{"date", "time", "datetime", "timestamp"},
-		Zoned: func(declared string) bool { return strings.HasPrefix(declared, "timestamp") },
+		EnterUTC:        "SET @qiao_time_zone = @@time_zone, time_zone = '+00:00'",
+		LeaveUTC:        "SET time_zone = @qiao_time_zone",
+		LossyJava:       true,
+		RetypeKeepsUnit: true,
+		Write:           d.write,
+		CheckRow:        d.checkRow,
+		MayOverlook:     mayOverlook,
+		BitTypes:        []string{"bit"},
+		TimeTypes:       []string{"date", "time", "datetime", "timestamp"},
+		Zoned:           func(declared string) bool { return strings.HasPrefix(declared, "timestamp") },
 		// Without EnterUTC, the session converts times in the DSN's zone, as the application's sessions do.
 		LocalZone: `SELECT 1 FROM (SELECT NOW() AS t UNION SELECT NOW() - INTERVAL 6 MONTH) AS seasons
 			WHERE t <> CONVERT_TZ(t, @@time_zone, @qiao_time_zone)`,

@@ -14,7 +14,7 @@ import (
 
 var _ dialect.RowPredictor = (*Dialect)(nil)
 
-// castsPerQuery limits the number of result columns in one query of resolve.
+// castsPerQuery limits the number of result columns in one query of resolveCasts.
 const castsPerQuery = 500
 
 // PredictRows implements dialect.RowPredictor. It converts most values itself, and asks the server to convert the

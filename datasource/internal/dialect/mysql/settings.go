@@ -76,6 +76,8 @@ func (*Dialect) ScriptArgs(ctx context.Context, s dialect.Session, withArgs bool
 
 var _ dialect.WriteCounter = (*Dialect)(nil)
 
+// Written reads the session's status counters. The Com_ counters count statements, and the Handler_ counters count
+// rows.
 func (*Dialect) Written(ctx context.Context, s dialect.Session) (sum dialect.Writes, err error) {
 	rows, err := s.Query(ctx, "SHOW SESSION STATUS WHERE Variable_name IN ('Handler_write', 'Handler_update', 'Handler_delete', "+
 		"'Com_insert', 'Com_insert_select', 'Com_replace', 'Com_replace_select', "+

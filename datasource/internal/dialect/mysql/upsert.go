@@ -29,8 +29,8 @@ func (*Dialect) ForShare() string { return " LOCK IN SHARE MODE" }
 // sql_mode.
 func (d *Dialect) FailUnless(qualifier string, table *schema.Table, keys [][]any) dialect.Statement {
 	column := d.Quote(qualifier) + "." + d.Quote(guardColumn(table))
-	// This condition is always false, but is not a constant. The server would evaluate a constant, and fail, even if no
-	// row conflicts.
+	// Without keys, no row is expected. The condition is then always false, but must not be a constant. The server
+	// would evaluate a constant, and fail, even if no row conflicts.
 	known := "LENGTH(" + column + ") < 0"
 	args := []any(nil)
 	if len(keys) > 0 {

@@ -16,6 +16,7 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 	return len(rows) > 0, err
 }
 
+// setStatement matches SET and RESET in a function's body.
 var setStatement = regexp.MustCompile(`(?i)\b(RE)?SET\s`)
 
 func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {

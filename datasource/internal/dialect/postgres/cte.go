@@ -14,7 +14,7 @@ import (
 const (
 	// mainQuery names the application's statement within the WITH clause.
 	mainQuery = `"qiao:statement"`
-	// reportColumns is the number of columns in writer.report.
+	// reportColumns is the number of columns in writingQuery.reportList.
 	reportColumns = 6
 )
 
@@ -67,8 +67,8 @@ func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect
 	}
 }
 
-// decodeReport converts the columns of writer.report. visible is the number of the query whose rows the application
-// sees, or -1.
+// decodeReport converts the columns of writingQuery.reportList. mainNumber is the number of the query whose rows the
+// application sees, or -1.
 func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.ChangedRow, error) {
 	number, err := strconv.Atoi(dialect.Text(report[0]))
 	if err != nil { // The row comes from a main query that only reads.
@@ -85,7 +85,7 @@ func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.Ch
 	case action == "DELETE":
 		changed.Kind = sqlparse.Delete
 		changed.Before = row
-	case dialect.Text(report[5]) != "yes":
+	case dialect.Text(report[5]) != "yes": // the old version is not the version that this statement replaced
 		err = fmt.Errorf("table %s: %w", table.Name, errReplaced)
 	default:
 		changed.Kind = sqlparse.Update

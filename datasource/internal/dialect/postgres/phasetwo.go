@@ -25,12 +25,16 @@ func (*Dialect) SessionSetup(bool) string {
 
 func (*Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{
-		DeferConstraints: "SET CONSTRAINTS ALL DEFERRED", SkipTakenKey: skipTakenKey,
-		HidesRows:    "SELECT 1 WHERE pg_catalog.row_security_active($1::text)",
-		OneStatement: true, // foreign keys are checked at the end of the statement
-		TableName:    recordedName, Retype: image.Retyped, ChangedRows: changedRows, ColumnSlots: columnSlots,
-		Zoned:     func(declared string) bool { return strings.Contains(declared, "with time zone") },
-		LocalZone: "SELECT 1 WHERE extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() - INTERVAL '6 months') <> 0",
+		DeferConstraints: "SET CONSTRAINTS ALL DEFERRED",
+		SkipTakenKey:     skipTakenKey,
+		HidesRows:        "SELECT 1 WHERE pg_catalog.row_security_active($1::text)",
+		OneStatement:     true, // foreign keys are checked at the end of the statement
+		TableName:        recordedName,
+		Retype:           image.Retyped,
+		ChangedRows:      changedRows,
+		ColumnSlots:      columnSlots,
+		Zoned:            func(declared string) bool { return strings.Contains(declared, "with time zone") },
+		LocalZone:        "SELECT 1 WHERE extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() - INTERVAL '6 months') <> 0",
 	}
 }
 
@@ -86,6 +90,7 @@ func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 		table.Quoted(schema.PostgreSQL), where, n)
 }
 
+// columnSlots implements Restoration.ColumnSlots.
 func columnSlots(ctx context.Context, s dialect.Session, oid uint32) (names []string, err error) {
 	rows, err := s.Query(ctx, `SELECT CASE WHEN NOT attisdropped THEN attname::text END FROM pg_catalog.pg_attribute
 		WHERE attrelid = $1::text::oid AND attnum > 0 ORDER BY attnum`, fmt.Sprint(oid))

@@ -38,9 +38,9 @@ func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (d
 	return dialect.Statement{SQL: t.insert, Args: values}, nil
 }
 
-// customPlan is an always-true condition that keeps the server from caching a generic plan, because it looks expensive
-// unless $1 is known. undo_log is empty after each vacuum. A generic plan made at that time would go on scanning the
-// table while it fills with dead rows.
+// forceCustomPlan is an always-true condition that keeps the server from caching a generic plan, because it looks
+// expensive unless $1 is known. undo_log is empty after each vacuum. A generic plan made at that time would keep
+// scanning the table while it fills with dead rows.
 const customPlan = "($1::text IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)"
 
 // Where passes several keys as two arrays, so that a connection need not prepare a statement for each number of keys.

@@ -53,7 +53,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 		return "", fmt.Errorf("ask for the server's settings: %w", err)
 	}
 	version, err := dialect.Int(rows[0][0])
-	version /= 10000
+	version /= 10000 // for example, 160004 is major version 16
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("ask for the server's version: %w", err)

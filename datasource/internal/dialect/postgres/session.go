@@ -35,6 +35,7 @@ func newOwnSession(text string, version int64) ownSession {
 	return own
 }
 
+// parseSession converts a value of meta.PostgresSession to settings by name.
 func parseSession(text string) map[string]string {
 	var values [3]string
 	_ = json.Unmarshal([]byte(text), &values) // the server built this JSON, so it is valid

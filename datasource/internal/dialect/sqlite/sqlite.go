@@ -48,9 +48,11 @@ var escapeID = strings.NewReplacer("%", "%25", ",", "%2C")
 // the file's path and from the ID stored in the table qiao_resource. The stored ID distinguishes databases with the
 // same path on two hosts. The path distinguishes a copy of a file from its original.
 func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
+	// If the driver fails on this text or changes it, the driver has tried to parse it as a time.
 	const day = "2000-01-01"
 	echo, err := dialect.QueryText(ctx, s, "SELECT '"+day+"'")
 	d.parsesTexts = err != nil || echo != day
+
 	path, err := dialect.QueryText(ctx, s, "SELECT file FROM pragma_database_list WHERE name = 'main'")
 	switch {
 	case err != nil:

@@ -29,13 +29,13 @@ const (
 // ErrWrong is wrapped in the error of a statement whose answer is known to be wrong, and which cannot run again.
 var ErrWrong = errors.New("the statement has met a row whose undecided change is not committed")
 
-// rerun describes how a statement can be run again if its answer turns out to be outdated. It also determines which
-// locks are held while the check waits. Parameters of this type are named how.
+// rerunMode describes how a statement can be run again if its answer turns out to be outdated. It also determines which
+// locks are held while the check waits.
 type rerun uint8
 
 const (
-	// afterEnd means that the statement's local transaction has changed nothing and has already ended. The check can
-	// wait without locks, and keep the answer if it is proven.
+	// rerunAfterEnd means that the statement's local transaction has changed nothing and has already ended. The check
+	// can wait without locks, and keep the answer if it is proven.
 	afterEnd rerun = iota
 	// afterRestart means that the transaction can release its locks by a restart. The statement must then run again in
 	// any case.
@@ -46,8 +46,8 @@ const (
 	// inPlace means that the statement has had no effect, and will see current rows if it runs again. The transaction
 	// keeps its locks while it waits.
 	inPlace
-	// never means that the statement cannot run again: it has changed other rows, has aborted the transaction, or would
-	// see the same snapshot.
+	// rerunNever means that the statement cannot run again: it has changed other rows, has aborted the transaction, or
+	// would see the same snapshot.
 	never
 )
 
@@ -65,9 +65,9 @@ func (w *decisionWait) proves(since time.Time) bool {
 	return w.obstacle == nil && !w.cleanSince.IsZero() && w.cleanSince.Before(since)
 }
 
-// needsLastLook reports whether the rows were free at the first request, but the coordinator cannot say for how long
-// they have had only committed values. No proof is possible then. Instead, the answer is accepted if a second read (the
-// "last look") gives the same answer.
+// needsConfirmingRead reports whether the rows were free at the first request, but the coordinator cannot say for how
+// long they have had only committed values. No proof is possible then. Instead, the answer is accepted if a second
+// read, the confirming read, gives the same answer.
 func (w *decisionWait) needsLastLook() bool {
 	return w.obstacle == nil && w.cleanSince.IsZero() && !w.waited
 }
@@ -144,7 +144,7 @@ func (a *Checker) mayRecheck(w *decisionWait) bool {
 
 // runAgain returns the error that makes the executor run the statement again.
 func (a *Checker) runAgain(w *decisionWait, how rerun) error {
-	if w.needsLastLook() { // the next attempt serves as the last look
+	if w.needsLastLook() { // the next attempt serves as the confirming read
 		a.accept(w.dependency, nil)
 		a.unconfirmed[w.identity()] = true
 	}
@@ -154,9 +154,9 @@ func (a *Checker) runAgain(w *decisionWait, how rerun) error {
 	return retry.Outdated
 }
 
-// judge decides the outcome for a statement that cannot run again, and whose answer a recheck has not confirmed. It
-// fails the statement if the answer is known to be wrong. An answer that is merely unproven gets a warning, or is left
-// to undecided.
+// resolveWithoutRerun decides the outcome for a statement that cannot run again, and whose answer a recheck has not
+// confirmed. It fails the statement if the answer is known to be wrong. An answer that is merely unproven gets a
+// warning, or is left to warnOrFail.
 func (a *Checker) judge(ctx context.Context, w *decisionWait, found finding, waited bool) error {
 	metHolder := waited || !w.cleanSince.IsZero()
 	switch {
@@ -250,7 +250,7 @@ func (a *Checker) accept(d *dependency, warning error) {
 }
 
 // giveUp handles a wait that has ended without a decision. It fails the statement if the answer is known to be wrong,
-// because the holder is rolling back a change to the row's existence. Otherwise it leaves the outcome to undecided.
+// because the holder is rolling back a change to the row's existence. Otherwise it leaves the outcome to warnOrFail.
 func (a *Checker) giveUp(ctx context.Context, w *decisionWait, how rerun) error {
 	if how != afterEnd && w.holderRollsBack() && w.inspected[w.holder().Holder] {
 		return a.conflict(w, w.holder())
@@ -258,6 +258,7 @@ func (a *Checker) giveUp(ctx context.Context, w *decisionWait, how rerun) error 
 	return a.undecided(ctx, w.dependency, w.obstacle)
 }
 
+// wrongAnswerError returns the error for a statement whose answer is known to be wrong. It wraps ErrWrong and conflict.
 func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
 	return fmt.Errorf("table %s: %w; roll the local transaction back, and run it again: %w", w.target.Table.Name, ErrWrong, conflict)
 }

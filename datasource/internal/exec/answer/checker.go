@@ -61,7 +61,8 @@ type Checker struct {
 	// whole call can then run again.
 	canStartOver bool
 	// deadline ends the wait for holders.
-	deadline     time.Time
+	deadline time.Time
+	// lateRechecks counts the rechecks after the deadline; see maxLateRechecks.
 	lateRechecks int
 	// accepted holds the dependencies that need no further check, by identity. The value is nil if an earlier attempt
 	// has proved the answer. Otherwise it is the reason for a warning.
@@ -110,8 +111,8 @@ func (a *Checker) waitLimit() time.Duration {
 	return a.conn.Source.QueueWait
 }
 
-// CheckStatement checks the answer of an attempt that has ended with the error outcome, which is nil on success. If the
-// answer stands, it returns outcome. Otherwise it returns an error that asks for another attempt or fails the
+// CheckStatement checks the answer of an attempt that has ended with statementErr, which is nil on success. If the
+// answer stands, it returns statementErr. Otherwise it returns an error that asks for another attempt or fails the
 // statement.
 func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, outcome error) error {
 	all := dependencies(ctx, s, outcome)
@@ -166,6 +167,7 @@ func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, outc
 	} else if a.canStartOver {
 		how = afterRestart
 	}
+
 	for _, merged := range merge(all) {
 		w, err := a.askFor(ctx, merged, reader{a.tx, merged.step, afterStatement})
 		if err != nil {

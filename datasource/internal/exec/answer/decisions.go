@@ -37,14 +37,14 @@ type decisionWait struct {
 	deadline time.Time
 	// locks holds the global lock keys of the rows being waited for.
 	locks image.Locks
-	// group is the lock group whose holders are ignored. It is valid only if shares is true.
+	// lockGroup is the lock group whose holders are ignored. It is valid only if sharesLocks is true.
 	group  string
 	shares bool
 	// cursor comes from the coordinator's first response, and makes later requests ignore newer transactions. It stays
 	// 0 if the coordinator does not support that.
 	cursor int64
-	// inspected holds the XIDs of the holders whose undo records have been read. The value is true if the holder has
-	// inserted or deleted one of the rows, or changed its unique values.
+	// holderChangedExistence has an entry for the XID of each holder whose undo records have been read. The value is
+	// true if the holder has inserted or deleted one of the rows, or changed its unique values.
 	inspected map[string]bool
 
 	// obstacle is nil if the rows were free at the last response. Otherwise it is the lock conflict, or the error that
@@ -94,7 +94,7 @@ func (w *decisionWait) owner(ctx context.Context) string { return w.step.Locks.O
 func (w *decisionWait) ask(ctx context.Context) {
 	source := w.step.Session.Source
 	keys := w.keys()
-	decided := ext.Decided{CleanFor: math.MaxInt64}
+	decided := ext.Decided{CleanFor: math.MaxInt64} // without keys, no row can have been dirty
 	w.obstacle = nil
 	if !keys.Empty() {
 		ctx, cancel := context.WithTimeout(ctx, withinDeadline(ctx, max(time.Until(w.deadline), leastQueryWait)))
@@ -167,7 +167,7 @@ var errCallerTimesOut = errors.New("its wait has ended early, because the caller
 // await polls until the rows are free, a deadlock is reported, or the time is up. It leaves the outcome in w.obstacle,
 // and returns an error only if ctx has ended or the connection cannot be regained.
 //
-// It waits for at most limit, and for at most forRollback once the holder is rolling back. idle is true if the
+// It waits for at most limit, and for at most rollbackLimit once the holder is rolling back. idle is true if the
 // connection has no open transaction.
 func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Duration, idle bool) error {
 	source := w.step.Session.Source
@@ -212,7 +212,9 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 // SlowHolders remembers which holders recent transactions have given up waiting for. A loop over many rows of the same
 // holder then waits only once. It is shared by a data source, and is safe for concurrent use.
 type SlowHolders struct {
-	mu    sync.Mutex
+	mu sync.Mutex
+	// pairs is a set whose keys have the form "waiter holder". Take removes an entry, and Put adds it as the most
+	// recently used.
 	pairs lru.Cache[bool]
 }
 

@@ -30,7 +30,7 @@ type dependency struct {
 	selection *strategy.Selection
 	// found counts the rows of the target that the statement has changed or returned.
 	found int
-	// met holds the primary keys of the named rows that are known to exist.
+	// existingKeys holds the primary keys of the named rows that are known to exist.
 	met image.Image
 	// failure is the statement's error, or nil.
 	failure error
@@ -43,6 +43,7 @@ const (
 	// existence means that the answer depends only on whether a row with the key exists. A transaction that has merely
 	// updated the row does not matter.
 	existence aspect = iota
+	// content means that the answer also depends on the values of the row's columns.
 	content
 )
 
@@ -100,8 +101,9 @@ func dependsOnRows(d dialect.Dialect, err error) bool {
 		strings.HasPrefix(state, signal) || strings.HasPrefix(state, raise)
 }
 
-// unchangedIn returns the dependency of a successful statement on the target table t, in which it has changed or
-// returned found rows. There is a dependency only if the statement names more rows than that.
+// unchangedRowDependencies returns the dependency of a successful statement on the target table t. found is the number
+// of rows that the statement has changed or returned there. There is a dependency only if the statement names more rows
+// than that.
 func unchangedIn(s *strategy.Step, t plan.Target, found int) []*dependency {
 	st := t.Statement
 	listed := s.Listed(t)
@@ -184,6 +186,7 @@ func merge(all []*dependency) (merged []*dependency) {
 			i = len(merged)
 			merged = append(merged, &dependency{step: d.step, target: d.target, on: d.on})
 		}
+		// Renumber the rows, so that the rows of different statements get different numbers.
 		first := rows
 		for _, name := range d.names {
 			name.Row += first

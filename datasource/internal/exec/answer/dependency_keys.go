@@ -63,8 +63,8 @@ func (d *dependency) existingRows(ctx context.Context, read reader, stored []ima
 	return found, err
 }
 
-// searches returns d.names with their stored values, converted to arguments that every driver accepts. It omits names
-// that no row can have. stored is the result of storedNames.
+// searchableNames returns d.names with their stored values, converted to arguments that every driver accepts. It omits
+// names that no row can have. stored is the result of storedNames.
 func (d *dependency) searches(stored []image.Row) (all []plan.Conflict) {
 	for i, name := range d.names {
 		name.Values = nil
@@ -101,7 +101,7 @@ func (d *dependency) search(ctx context.Context, read reader, names []plan.Confl
 		}
 		found.Rows = append(found.Rows, rows.Rows...)
 		for _, row := range values {
-			n, _ := dialect.Int(row[0])
+			n, _ := dialect.Int(row[0]) // the first column is the index of the name that has found this row
 			exist[chunk[n].Row] = true
 		}
 	}
@@ -158,6 +158,7 @@ func (d *dependency) convert(ctx context.Context, read reader, fields []*image.F
 		list[i] = expression.SQL
 		args = append(args, expression.Args...)
 	}
+
 	values, err := read.try(ctx, dialect.Statement{SQL: "SELECT " + strings.Join(list, ", "), Args: args})
 	switch {
 	case sqlerr.BadValue(err) && !sqlerr.BadValue(d.failure):

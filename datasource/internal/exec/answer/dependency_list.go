@@ -20,7 +20,7 @@ import (
 // valuesPerList bounds the values in one query, far below the servers' limit of 65,535 arguments.
 const valuesPerList = 5000
 
-// errNoList means that the rows must be searched for one by one.
+// errCannotList means that the names cannot be looked up as a list, so the rows must be searched for one by one.
 var errNoList = errors.New("the names do not form a list")
 
 // findListed returns the primary keys of the rows that have the names. stored holds the result of storedNames.

@@ -22,8 +22,8 @@ const (
 	otherAnswer
 )
 
-// findingOf converts the result of a comparison to a finding. Rows that cannot be read yield unknown instead of an
-// error.
+// recheckResultOf converts the result of a comparison to a recheckResult. Rows that cannot be read yield answerUnknown
+// instead of an error.
 func findingOf(same bool, err error) (finding, error) {
 	switch {
 	case errors.Is(err, errNoReader):

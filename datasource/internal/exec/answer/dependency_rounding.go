@@ -13,8 +13,11 @@ import (
 )
 
 var (
-	plainNumber  = regexp.MustCompile(`^-?\d+\.\d+$`)
-	timeOfDay    = regexp.MustCompile(`[ T][\d:.]*:[\d:.]*`)
+	// plainNumber matches a number with a fraction and without an exponent, such as 1.499.
+	plainNumber = regexp.MustCompile(`^-?\d+\.\d+$`)
+	// timeOfDay matches the time in a text such as "2000-01-01 12:30:00".
+	timeOfDay = regexp.MustCompile(`[ T][\d:.]*:[\d:.]*`)
+	// partOfSecond captures up to six digits of a time's fractional seconds, without trailing zeros.
 	partOfSecond = regexp.MustCompile(`:\d+\.(\d{0,5}[1-9])`)
 )
 

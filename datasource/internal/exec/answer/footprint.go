@@ -13,8 +13,8 @@ import (
 // footprint summarizes the changes that other transactions have made to one table. It is built from their undo records,
 // which may also come from Java clients.
 type footprint struct {
-	// moved holds the locks of rows that were inserted, deleted or given new unique values, and the locks of these
-	// unique values. updated holds the locks of all other changed rows.
+	// existenceChanged holds the locks of rows that were inserted, deleted or given new unique values, and the locks of
+	// these unique values. updated holds the locks of all other changed rows.
 	moved, updated image.Locks
 	// known is false if the undo records could not all be read. Both sets of locks are empty in that case.
 	known bool
@@ -31,7 +31,7 @@ func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err e
 	for _, r := range records {
 		for _, e := range r.Entries {
 			switch {
-			case !strings.EqualFold(cmp.Or(e.Before.Table, e.After.Table), table.FullName()):
+			case !strings.EqualFold(cmp.Or(e.Before.Table, e.After.Table), table.FullName()): // an entry for another table
 			case e.Kind == sqlparse.Update && !slices.ContainsFunc(e.Before.Rows, hasUnique):
 				// An update's before image has the changed columns, so this update has changed no unique value.
 				err = cmp.Or(err, f.updated.Add(table, e.Before))

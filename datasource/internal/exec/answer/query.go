@@ -44,8 +44,8 @@ type Query struct {
 	*Checker
 	step       *strategy.Step
 	selections []*strategy.Selection
-	// snapshot is true if the local transaction reads from a snapshot. needsCurrent is true if that snapshot is too old
-	// for this query.
+	// usesSnapshot is true if the local transaction reads from a snapshot. needsCurrentRows is true if that snapshot is
+	// too old for this query.
 	snapshot, needsCurrent bool
 	// queued is true if the query has queued for rows that its transaction is expected to overwrite. reserved holds
 	// these rows if the reservation was granted.
@@ -57,6 +57,7 @@ type Query struct {
 	excludedFrom *schema.Table
 	// restarted is true if the local transaction has been restarted for this query.
 	restarted bool
+	// dirtyRuns counts the runs that may have seen rolled-back values.
 	dirtyRuns int
 	// unmatched counts the rows that the last run named by key and did not return, but that a later search found.
 	unmatched int
@@ -92,6 +93,7 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result,
 			}
 		}
 	}
+
 	q.snapshot = q.readsSnapshot(ctx)
 	r, err := q.read(ctx)
 	if err != nil {
@@ -138,6 +140,8 @@ func (q *Query) prove(ctx context.Context, r *reading) error {
 	if err := q.ask(ctx, r); err != nil {
 		return err
 	}
+
+	// The coordinator may ask the query to queue for rows that its transaction is expected to overwrite.
 	if keys := r.keysOf(r.checked.QueueFor); !keys.Empty() {
 		q.queued = true
 		return q.runAgain(func(idle bool) error {
@@ -149,6 +153,8 @@ func (q *Query) prove(ctx context.Context, r *reading) error {
 		})
 	}
 	r.request.MayQueue = false
+
+	// Wait until no other transaction holds the rows.
 	if r.holder != nil && q.restartsToWait() {
 		r.request.Tables = nil // the result will be discarded, so the coordinator need not record it
 		return q.runAgain(func(idle bool) error { return q.awaitHolders(ctx, r, idle) })
@@ -159,6 +165,9 @@ func (q *Query) prove(ctx context.Context, r *reading) error {
 	if !r.clean && !q.snapshotIsClean(ctx, r) {
 		return q.afterDirtyRun(ctx, r)
 	}
+
+	// The values are committed. Record the read in the transaction, and at the coordinator unless it has already done
+	// so.
 	q.step.Journal.NoteRereads(r.rereads)
 	for _, table := range r.request.Tables {
 		q.step.Locks.NoteRead(table.Table)

@@ -34,10 +34,13 @@ type reading struct {
 	// unmatched counts the rows that this run named by key and did not return, but that a search found afterwards.
 	unmatched int
 
-	// The following fields come from the coordinator's responses. clean is true if the rows have had only committed
-	// values since began.
-	cursor  int64
-	holder  *rm.LockConflict
+	// The following fields come from the coordinator's responses.
+
+	// cursor comes from the first response, and makes later requests ignore newer transactions.
+	cursor int64
+	// holder is the conflict with a transaction that holds one of the rows, or nil if the rows are free.
+	holder *rm.LockConflict
+	// clean is true if the rows have had only committed values since began.
 	clean   bool
 	checked ext.ReadChecked
 }

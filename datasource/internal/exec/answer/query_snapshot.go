@@ -52,9 +52,9 @@ func (q *Query) read(ctx context.Context) (r *reading, err error) {
 	return q.observe(ctx, time.Now())
 }
 
-// maySpare reports whether a spare connection would give the correct result for the query. That connection does not see
-// the local transaction's changes. So a query on a changed table qualifies only if it names its rows by key, which lets
-// read verify that none of them was changed.
+// canUseSpare reports whether a spare connection would give the correct result for the query. That connection does not
+// see the local transaction's changes. So a query on a changed table qualifies only if it names its rows by key, which
+// lets runOnce verify that none of them was changed.
 func (q *Query) maySpare() bool {
 	st := q.step.Statement
 	if !q.conn.HasSpare() || st.UsesInsertID || strings.Contains(st.Reads.Summary, "@") {

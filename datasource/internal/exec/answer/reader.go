@@ -90,6 +90,7 @@ func unreadable(err error) error {
 	return fmt.Errorf("%w: %w", errNoReader, err)
 }
 
+// usesAppConnection reports whether the reader can use the application's connection instead of a side connection.
 func (r reader) usesOwnConnection(ctx context.Context) bool {
 	return r.stage == afterTransaction || r.stage == afterQuery || !r.aborted() && !r.step.Session.UsesSnapshot(ctx)
 }

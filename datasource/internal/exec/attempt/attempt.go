@@ -35,8 +35,8 @@ type Attempt struct {
 	schema  *schemacheck.Checker
 	// tables lists the tables that the attempt has looked up.
 	tables []plan.Name
-	// firstName and firstChecked are the initial storage of tables and Unseen.Tables. They save allocations, since most
-	// statements have one table.
+	// inlineTables and inlineCheckedTables are the initial storage of tables and Unseen.Tables. They save allocations,
+	// since most statements have one table.
 	firstName    [1]plan.Name
 	firstChecked [1]*schema.Table
 }

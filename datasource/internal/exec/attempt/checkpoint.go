@@ -17,6 +17,7 @@ type Checkpoint struct {
 	attempt   *Attempt
 	savepoint string
 
+	// These fields hold the attempt's bookkeeping at the time of the checkpoint.
 	journal      journal.Position
 	schemaChecks int
 	changed      bool

@@ -79,10 +79,10 @@ func (s *Source) CountsFound(ctx context.Context) (bool, error) {
 	}
 	found, err := s.UndoLog.CountsFound(ctx, s.Side)
 	switch {
-	case err == nil:
+	case err == nil: // the trial has succeeded
 	case !s.TrialImpossible(err) || s.DSNCountsFound == nil:
 		return false, err
-	case s.Dialect.Classify(err).Is(dialect.Denied):
+	case s.Dialect.Classify(err).Is(dialect.Denied): // a missing privilege is not temporary, so cache the DSN's value
 		found = s.DSNCountsFound()
 	default: // do not cache: the cause, such as a connection limit, may be temporary
 		return s.DSNCountsFound(), nil

@@ -33,8 +33,8 @@ const (
 // RowID returns a string that identifies a row by its table and primary key. It is the same in every image of the row,
 // including an image taken from a partition.
 func RowID(t *schema.Table, row image.Row) string {
-	id := cmp.Or(t.Root, t.FullName())
-	key, _ := row.Key(t) // a missing key is reported when the row's lock is added
+	id := cmp.Or(t.Root, t.FullName()) // a partition uses the name of its root table
+	key, _ := row.Key(t)               // a missing key is reported when the row's lock is added
 	for _, f := range key {
 		id += strconv.Quote(image.KeyText(f.Value))
 	}

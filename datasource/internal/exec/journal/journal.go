@@ -49,14 +49,14 @@ type Journal struct {
 	// size is a lower bound on the undo record's size in bytes.
 	size int
 	// shared holds the shared locks of debits, by lock group.
-	shared map[string]*image.Locks
-	// counterRows records how the transaction has used each row with counters, by RowID.
+	// sharedLocks holds the shared locks of debits, by lock group.
+	shared      map[string]*image.Locks
 	counterRows map[string]counterUse
 	// savepoints lists the application's savepoints, oldest first.
 	savepoints []savepoint
 }
 
-// Position is a point in a journal.
+// Position is a point in a journal: the number of entries, and their size, at some moment.
 type Position struct{ changes, size int }
 
 type savepoint struct {
@@ -113,6 +113,7 @@ func (j *Journal) CheckSize(table *schema.Table, rows image.Image) error {
 	count, keys := j.Locks.Size()
 	count = max(count, len(rows.Rows))
 	keys = max(keys, image.KeysSize(table, rows))
+
 	var reason string
 	switch {
 	case count > maxRows:
@@ -142,8 +143,8 @@ func (j *Journal) Rewind(to Position) {
 // Savepoints returns the number of the application's savepoints that are currently set.
 func (j *Journal) Savepoints() int { return len(j.savepoints) }
 
-// Follow updates the journal after the application has set, released or rolled back to a savepoint. exact is true if
-// savepoint names are case-sensitive.
+// Follow updates the journal after the application has set, released or rolled back to a savepoint. caseSensitive is
+// true if the database distinguishes savepoint names by case.
 func (j *Journal) Follow(s sqlparse.Savepoint, exact bool) {
 	if s.Verb == sqlparse.SetSavepoint {
 		j.savepoints = append(j.savepoints, savepoint{s.Name, j.Position()})

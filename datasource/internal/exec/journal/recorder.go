@@ -99,6 +99,7 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 
 func isDelete(c rollback.Change) bool { return c.Kind == sqlparse.Delete }
 
+// add appends c to the journal, and extends the range of this statement's entries to include it.
 func (r *Recorder) add(c rollback.Change) {
 	j := r.journal
 	if len(r.Changes()) == 0 {

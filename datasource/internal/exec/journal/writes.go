@@ -33,7 +33,7 @@ type write struct {
 	before, after image.Image
 	statement     *sqlparse.Statement
 	targets       []plan.Target
-	// kept lists the columns that the statement assigns, but that keep their values because an argument is NULL.
+	// keptColumns lists the columns that the statement assigns, but that keep their values because an argument is NULL.
 	kept []string
 	// rereads lists the transaction's reads of rows that it had already changed, between this write and the next.
 	rereads []ext.RowWrite
@@ -99,8 +99,8 @@ func (l *writeLog) NoteRereads(rereads []ext.RowWrite) {
 // writes.
 func (l *writeLog) HasRereads() bool { return l.hasRereads }
 
-// rowChange is the change of one row in a write. before is nil for an insert, and after is nil for a delete. either is
-// before if that is set, and otherwise after.
+// rowChange is the change of one row in a write. before is nil for an insert, and after is nil for a delete.
+// beforeOrAfter is before if that is set, and otherwise after.
 type rowChange struct {
 	fingerprint           uint64
 	before, after, either image.Row
@@ -149,8 +149,11 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 				lock := j.source.EmptyLocks
 				_ = lock.Add(w.table, image.Image{Rows: []image.Row{r.either}}) // cannot fail: Record has added the same row
 				described := ext.RowWrite{
-					Row: r.fingerprint, LockKey: []byte(lock.String()), Columns: r.columnWrites(columns, inserted[r.fingerprint]),
-					KeysBefore: keyFingerprints(w.table, r.before), KeysAfter: keyFingerprints(w.table, r.after),
+					Row:        r.fingerprint,
+					LockKey:    []byte(lock.String()),
+					Columns:    r.columnWrites(columns, inserted[r.fingerprint]),
+					KeysBefore: keyFingerprints(w.table, r.before),
+					KeysAfter:  keyFingerprints(w.table, r.after),
 				}
 				if r.before == nil {
 					inserted[r.fingerprint] = true
@@ -200,7 +203,8 @@ func (w write) classify(sample image.Row) []ext.ColumnWrite {
 	return columns
 }
 
-// assigners returns the parts of the statement that may assign columns of the table. A MERGE has one target for all its actions.
+// assigningTargets returns the parts of the statement that may assign columns of the table. The plan has only one
+// target for all actions of a MERGE, so assigningTargets adds a target for each further action.
 func (w write) assigners() (all []plan.Target) {
 	for _, t := range w.targets {
 		if t.Table.FullName() != w.table.FullName() {

@@ -17,7 +17,8 @@ const (
 	SchemaChanged
 	// RanEarly means that the statement started a snapshot before its reservation was granted.
 	RanEarly
-	// Outdated means that the statement's result may rest on an undecided value that no longer exists.
+	// Outdated means that the statement's result may rest on an undecided value that no longer exists. A value is
+	// undecided if the global transaction that wrote it has not committed or rolled back yet.
 	Outdated
 	// Undecided means that the result may rest on an undecided value, whose holder cannot roll back while this
 	// transaction keeps its database locks.
@@ -53,6 +54,7 @@ const (
 	// Unprotectable means that a preset can neither lock nor check a query, which must run unprotected instead.
 	Unprotectable
 
+	// reasonCount is the number of reasons. It must stay the last constant.
 	reasons
 )
 
@@ -66,7 +68,7 @@ type rule struct {
 	// harmless is true if the reason alone does not fail the transaction. A statement can then be retried even if it is
 	// not the transaction's first.
 	harmless bool
-	// These fields give the next step for each Unit. With Fail, the zero value, the function fallback decides.
+	// These fields give the next step for each Unit. If it is Fail, the zero value, the function fallback decides.
 	statement, segment, sentSegment Next
 }
 

@@ -72,7 +72,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// repeats counts how often the same failure is followed by another attempt.
+// repeats returns the number of retries that Decide allows if the same failure occurs every time.
 func repeats(s Situation, f Failure, b *Budget) (n int) {
 	for d := (Decision{Next: Again}); d.Next != Fail && n < 100; n++ {
 		d, *b = Decide(s, f, *b)

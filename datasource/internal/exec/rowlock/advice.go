@@ -57,7 +57,9 @@ type tableAdvice struct {
 
 // adviceCheck is the state of the background check for one tableAdvice. It is guarded by advisor.mu.
 type adviceCheck struct {
-	asked          int
+	// requests counts how often the advice has come up.
+	asked int
+	// started is true once the check has been started, and allowed is its result.
 	begun, allowed bool
 }
 
@@ -68,7 +70,7 @@ func (a *advisor) allows(source *config.Source, advice tableAdvice) bool {
 	defer a.mu.Unlock()
 	check := a.checks[advice]
 	if check == nil {
-		if a.checks == nil || len(a.checks) == maxAdvice {
+		if a.checks == nil || len(a.checks) == maxAdvice { // a full cache is simply emptied
 			a.checks = map[tableAdvice]*adviceCheck{}
 		}
 		check = new(adviceCheck)

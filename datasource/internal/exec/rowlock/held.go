@@ -68,8 +68,13 @@ func (l *Locker) Acquire(ctx context.Context, keys lockkey.Set) error {
 		return nil
 	}
 	r := rm.Registration{
-		XID: l.xid(), Type: protocol.TypeAT, ResourceID: l.source.ResourceID,
-		LockKey: keys.String(), ApplicationData: ext.LocksOnlyData, RequestKey: rand.Text(), HoldsLocks: !l.tx.Implicit(),
+		XID:             l.xid(),
+		Type:            protocol.TypeAT,
+		ResourceID:      l.source.ResourceID,
+		LockKey:         keys.String(),
+		ApplicationData: ext.LocksOnlyData,
+		RequestKey:      rand.Text(),
+		HoldsLocks:      !l.tx.Implicit(),
 	}
 	err := l.askUnderLock(ctx, r.XID, keys, func(wait time.Duration) error {
 		r.Wait = wait

@@ -51,7 +51,7 @@ type Locker struct {
 	// owner is the XID of a global transaction whose locks do not conflict with this work, such as the transaction of
 	// an enclosing TCC try.
 	owner string
-	// alias is the random XID under which a transaction outside of global transactions queues; see queuesAs.
+	// localXID is the random XID under which a transaction outside of global transactions queues; see reservationXID.
 	alias string
 	// requestKey identifies the local transaction to the coordinator. It is the holder of its reservations, and the
 	// idempotency key of its registration.
@@ -67,7 +67,7 @@ type Locker struct {
 	// rm.Registration.NoReads.
 	noReads bool
 
-	// queues is true if the current statement reserves its rows. It may wait for them until deadline.
+	// reservesRows is true if the current statement reserves its rows. It may wait for them until deadline.
 	queues   bool
 	deadline time.Time
 	// plan is the current statement's plan. It is nil before planning, and for a segment of a batch.

@@ -42,6 +42,7 @@ func (l *Locker) ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool
 		r.Wait = l.source.QueueWait
 	}
 	r.Wait = l.limitWait(r.Wait)
+
 	waitCtx, p := StartPause(ctx, l.session, poolwatch.Waiter{XID: r.XID, Optional: true}, r.LockKey, idle)
 	err := l.source.Optional.Reserver.ReserveLocks(waitCtx, r)
 	_ = p.End(nil)

@@ -14,7 +14,7 @@ import (
 )
 
 // Register registers the local transaction as a branch with all the locks in its journal, and returns the branch ID. It
-// reuses an early registration by RegisterDuring if that was for the same keys.
+// reuses the result of an early registration by RegisterDuring if that was for the same keys, or has failed.
 func (l *Locker) Register(ctx context.Context) (int64, error) {
 	keys := l.journal.Keys()
 	if r := l.early; r != nil && (r.keys == keys || r.err != nil) {
@@ -28,8 +28,8 @@ func (l *Locker) Register(ctx context.Context) (int64, error) {
 	return l.register(ctx, keys)
 }
 
-// onlyLocks reports whether the branch must be flagged as unchanged. That is so if a handler's branch has left all its
-// rows as they were. Without the flag, the branch would count as an orphan if the call to the handler failed.
+// isUnchangedHandlerBranch reports whether the branch belongs to a request handler, and has left all its rows as they
+// were. The branch must then be flagged as unchanged, or it would count as an orphan if the call to the handler failed.
 func (l *Locker) onlyLocks() bool { return l.tx.Scope().Caller.OwesReceipt() && l.journal.Unchanged() }
 
 // branchData returns the application data for the branch's registration, with the flags that apply to it.
@@ -44,6 +44,7 @@ func (l *Locker) branchData() string {
 	return data
 }
 
+// register sends the request that registers the branch with the locks in keys.
 func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err error) {
 	scope := l.tx.Scope()
 	data := l.branchData()
@@ -53,9 +54,17 @@ func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err 
 	}
 	err = l.askUnderLock(ctx, scope.XID, keys, func(wait time.Duration) (err error) {
 		id, err = l.source.Coordinator.RegisterBranch(ctx, rm.Registration{
-			XID: scope.XID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID,
-			LockKey: keys.String(), Shared: keys.SharedBytes(), Groups: keys.Groups(),
-			ApplicationData: data, RequestKey: l.holder(), HoldsLocks: !l.tx.Implicit(), Wait: wait, NoReads: noReads,
+			XID:             scope.XID,
+			Type:            protocol.TypeAT,
+			ResourceID:      l.source.ResourceID,
+			LockKey:         keys.String(),
+			Shared:          keys.SharedBytes(),
+			Groups:          keys.Groups(),
+			ApplicationData: data,
+			RequestKey:      l.holder(),
+			HoldsLocks:      !l.tx.Implicit(),
+			Wait:            wait,
+			NoReads:         noReads,
 		})
 		return err
 	})

@@ -64,7 +64,7 @@ func (l *Locker) FollowSavepoint(ctx context.Context, unlocked bool) {
 	}
 }
 
-// replaceGrants releases the grants from index first on, and adds the grants in instead.
+// replaceGrants releases the grants from index first on, and adds the replacements in their place.
 //
 // The protocol can only release all rows of a holder at once. So the rows to keep are first reserved under a new holder
 // name. Later statements get yet another name, so that each row is moved only once.

@@ -77,9 +77,14 @@ func (l *Locker) MayWait() bool {
 
 func (l *Locker) reservation(keys lockkey.Set, wait time.Duration) rm.Reservation {
 	return rm.Reservation{
-		XID: l.queuesAs(), ResourceID: l.source.ResourceID,
-		LockKey: keys.String(), Shared: keys.SharedBytes(), Groups: keys.Groups(),
-		Holder: l.holder(), Wait: wait, HoldsLocks: !l.waitsUnlocked(),
+		XID:        l.queuesAs(),
+		ResourceID: l.source.ResourceID,
+		LockKey:    keys.String(),
+		Shared:     keys.SharedBytes(),
+		Groups:     keys.Groups(),
+		Holder:     l.holder(),
+		Wait:       wait,
+		HoldsLocks: !l.waitsUnlocked(),
 	}
 }
 
@@ -133,8 +138,9 @@ func (l *Locker) Queue(ctx context.Context, keys lockkey.Set) error {
 	return l.queue(ctx, keys, l.suspendSharing)
 }
 
-// QueueAtThreshold works like Queue, but a timeout does not suspend shared locks. It serves a threshold update that has
-// matched its row, which is too rare to justify a suspension.
+// QueueAtThreshold works like Queue, but a timeout does not suspend shared locks. It serves a threshold update, which
+// tests a counter for a bound, as in WHERE stock <= 0. It is called only if that update has matched its row, which is
+// too rare to justify a suspension.
 func (l *Locker) QueueAtThreshold(ctx context.Context, keys lockkey.Set) error {
 	return l.queue(ctx, keys, func(error) {})
 }

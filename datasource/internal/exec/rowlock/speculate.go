@@ -28,7 +28,7 @@ const blockedAfter = 20 * time.Millisecond
 type speculations struct {
 	// running counts the calls of Speculate that are in progress.
 	running atomic.Int32
-	// snapshots is set when a session's default isolation level turns out to use one snapshot for the whole
+	// sawSnapshotLevel is set when a session's default isolation level turns out to use one snapshot for the whole
 	// transaction. It turns speculation off.
 	snapshots atomic.Bool
 	// askFirst holds the rows on which a speculation has recently failed, or would have failed. Statements on these

@@ -69,6 +69,7 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 	if need != meta.NeedReferences && slices.ContainsFunc(c.verified, covers) {
 		return
 	}
+
 	probe := c.session.Dialect.Tables().Probe(table, need)
 	if probe.Lock == "" && len(probe.Queries) == 0 {
 		return

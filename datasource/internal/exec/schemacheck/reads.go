@@ -13,7 +13,8 @@ import (
 
 const (
 	// readCheckInterval is how long queries trust a cached table. A check for each query would cost more than the query.
-	readCheckInterval       = time.Second
+	readCheckInterval = time.Second
+	// readChecksPerGeneration bounds the memory of readChecks; see aging.Map.
 	readChecksPerGeneration = 4096
 )
 
@@ -46,6 +47,7 @@ func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query 
 	if !due {
 		return nil
 	}
+
 	probe := c.session.Dialect.Tables().Probe(table, meta.NeedTable)
 	var answers [][][]any
 	for _, text := range probe.Queries {
@@ -60,6 +62,7 @@ func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query 
 			return err
 		}
 	}
+
 	checks.mu.Lock()
 	defer checks.mu.Unlock()
 	checks.at.PutBounded(ofTable, now, readChecksPerGeneration)

@@ -53,6 +53,7 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 			known[schema.FullName(key.Schema, key.Table)] = true
 		}
 	}
+
 	after, err := s.Dialect.(dialect.TableWriteCounter).WrittenTables(ctx, s)
 	if err != nil {
 		return err
@@ -74,8 +75,8 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 	return u.explain(ctx, s, other)
 }
 
-// explain handles an unexpected write to the table other. It returns nil if the known schema calls a function that
-// writes, which would explain it. Otherwise it reports a migration.
+// checkUnexpectedWrite handles an unexpected write to otherTable. It returns nil if the known schema calls a function
+// that writes, which would explain the write. Otherwise it reports a migration.
 func (u *UnseenWrites) explain(ctx context.Context, s *session.Session, other string) error {
 	hidden, err := meta.HiddenWrites(ctx, s.Catalog(), s.Dialect.ID())
 	if err != nil {
@@ -90,6 +91,7 @@ func (u *UnseenWrites) explain(ctx context.Context, s *session.Session, other st
 	return u.migrated(other)
 }
 
+// migrationError returns the error for a statement that has changed otherTable because of a recent migration.
 func (u *UnseenWrites) migrated(other string) error {
 	return journal.RowsMoved(u.Tables[0], "a migration has just made it change table %s too; try the transaction again", other)
 }

@@ -111,6 +111,7 @@ func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers 
 	for i := range batch {
 		batch[i].SQL = s.OwnText(batch[i].SQL)
 	}
+
 	p := s.Pipeline()
 	together := p != nil && (s.BeginDue() || len(batch) > 1) && accepts(p, batch)
 	if together {
@@ -150,6 +151,7 @@ func (s *Session) End(ctx context.Context, statement string) error {
 	return s.Pipeline().End(ctx, statement)
 }
 
+// acceptsAll reports whether the pipeline can send every statement of the batch.
 func accepts(p pipeline.Pipeline, batch []dialect.Statement) bool {
 	return !slices.ContainsFunc(batch, func(s dialect.Statement) bool { return !p.Accepts(s) })
 }

@@ -35,7 +35,8 @@ func fakeSession() *Session {
 	return new(New(&config.Source{Dialect: postgres.New(), Pipelining: true}, fakeDriver{}))
 }
 
-// Whoever is told that a statement has failed does it again, so a COMMIT is not given up before the caller does so.
+// An application repeats work that was reported as failed. So End must wait for a slow COMMIT until the caller's
+// context ends. It waits another CleanupWait for a ROLLBACK.
 func TestEndingASlowTransaction(t *testing.T) {
 	for statement, patience := range map[string]time.Duration{"COMMIT": time.Second, "ROLLBACK": time.Second + config.CleanupWait} {
 		synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 // AT does not interpret SET statements. A text that might change a setting only invalidates the cached value, and AT
 // asks the server when it next needs that value.
 type Settings struct {
-	// unsettled is true if the latest text may change settings.
+	// mayHaveChanged is true if the latest text may change settings.
 	unsettled bool
 	// hasTemporary is true if the application may have created temporary tables, which hide other tables of the same
 	// name.
@@ -31,7 +31,7 @@ type Settings struct {
 	pathState pathState
 	// defaultLevel is InnoDB's isolation level for the session, or "" if it is not known.
 	defaultLevel string
-	// sharedArgs caches Dialect.ScriptArgs.
+	// sharedArgs caches the latest result of Dialect.ScriptArgs, by its argument withArgs.
 	sharedArgs map[bool]bool
 }
 
@@ -48,7 +48,9 @@ const (
 	// defaultPath means that the application has not been seen to change the role or the search path, so the server
 	// need not be asked.
 	defaultPath pathState = iota
+	// pathInDoubt means that the server must be asked before the path is used.
 	pathInDoubt
+	// pathKnown means that the cached path is the server's latest reply.
 	pathKnown
 )
 

@@ -6,7 +6,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// After a text that changes what names mean, each local transaction on the connection begins with a question more.
+// After a text that changes how table names are resolved, each local transaction on the connection needs an extra
+// query. So only texts that really change the path may be detected.
 func TestTextsThatChangeNames(t *testing.T) {
 	for text, changes := range map[string]bool{
 		"USE other": true, " use `other`;": true, "SELECT 1; USE other": true, "/* app */ USE other": true, "-- why\nUSE other": true, "# why\n\tUSE other": true,

@@ -29,6 +29,7 @@ type Outside struct {
 // Outside returns an Outside that uses this session's role and search path.
 func (s *Session) Outside() *Outside { return &Outside{source: s.Source, path: s.Path()} }
 
+// Query runs a query on a side connection, and returns its rows.
 func (q *Outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
 	err = q.source.Side.Try(ctx, func(s dialect.Session) (err error) {
 		if d, ok := q.source.Dialect.(dialect.SessionSwitcher); ok && q.path != "" {
@@ -66,6 +67,7 @@ func (s *Session) ReadUnlocked(ctx context.Context, query dialect.Statement) (ro
 		}
 		return s.Query(ctx, query.SQL, query.Args...)
 	}
+
 	// Use a side connection. In the transaction, this read would start InnoDB's snapshot before the wait for rows,
 	// which could lead to lost updates.
 	pool := s.Source.Side
@@ -79,7 +81,8 @@ func (s *Session) ReadUnlocked(ctx context.Context, query dialect.Statement) (ro
 		rows, err = side.Query(brief, unlocked, query.Args...)
 		return err
 	})
-	if err != nil { // Try suspends the pool if it cannot get a connection
+	if err != nil {
+		// Unlike Do, Try suspends the pool if it cannot get a connection. It is called only for that effect.
 		_ = pool.Try(ctx, func(dialect.Session) error { return nil })
 	}
 	return rows, nil

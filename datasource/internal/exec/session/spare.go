@@ -32,6 +32,7 @@ func (s *Session) OnSpare(ctx context.Context, work func(context.Context) error)
 		return err
 	}
 	s.tx.usedSpare = true
+
 	// Limit the time, because the query may wait for a migration that is waiting for this transaction.
 	bounded, cancel := context.WithTimeout(ctx, max(s.Source.LockWait, SideWait))
 	defer cancel()

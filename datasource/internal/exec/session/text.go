@@ -11,13 +11,16 @@ import (
 )
 
 var (
+	// statelessVerbs begin the statements that normally leave no state in the session.
 	statelessVerbs = []string{"SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "MERGE", "VALUES", "SHOW", "EXPLAIN",
 		"TRUNCATE", "SAVEPOINT", "RELEASE", "ROLLBACK"}
+	// ddlVerbs begin schema and maintenance statements.
 	ddlVerbs = []string{"CREATE", "ALTER", "DROP", "RENAME", "COMMENT", "GRANT", "REVOKE", "ANALYZE", "VACUUM", "REINDEX", "OPTIMIZE"}
 	// statefulPart matches changes of settings, named locks, variables and temporary tables. It is applied only to
 	// texts that contain one of stateHints, which saves the search for most texts.
 	statefulPart = regexp.MustCompile(`set_config|get_lock|advisory_lock|:=|\binto\s*@|\b(pg_)?temp\.|` +
 		`\b(into|create|replace|global|local)\s+temp(orary)?\s`)
+	// localSetting matches a call of set_config whose effect ends with the transaction.
 	localSetting = regexp.MustCompile(`set_config\s*\([^()]*,\s*true\s*\)`)
 	stateHints   = []string{"set_config", "_lock", "@", "temp"}
 )

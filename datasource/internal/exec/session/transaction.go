@@ -14,10 +14,10 @@ import (
 type transaction struct {
 	// state is nil if no transaction is open.
 	state txstate.View
-	// isolation is the isolation level that the application has requested. level is the actual level as PostgreSQL has
-	// reported it, or "" if it is unknown.
+	// requestedLevel is the isolation level that the application has requested.
 	isolation sql.IsolationLevel
-	level     string
+	// reportedLevel is the actual isolation level as PostgreSQL has reported it, or "" if it is unknown.
+	level string
 	// readCatalog is true if a catalogue query by AT may have started the transaction's snapshot.
 	readCatalog bool
 	// usedSpare is true if a query has run on a spare connection, and so may have seen newer rows than the snapshot
@@ -57,6 +57,7 @@ func (s *Session) LearnLevel(level string) { s.tx.level = level }
 // KnowsOfSnapshot reports whether PostgreSQL has reported an isolation level at which all statements use the first
 // statement's snapshot: REPEATABLE READ or SERIALIZABLE. Unlike UsesSnapshot, it never asks the server.
 func (s *Session) KnowsOfSnapshot() bool {
+	// The other two levels are "read committed" and "read uncommitted".
 	return s.tx.level != "" && !strings.HasPrefix(s.tx.level, "read ")
 }
 
@@ -89,7 +90,7 @@ func (s *Session) LocksGaps(ctx context.Context) bool {
 	if byDefault && s.settings.defaultLevel != "" {
 		return s.settings.defaultLevel == withGaps
 	}
-	level, err := s.PhantomLevel(ctx)
+	level, err := s.PhantomLevel(ctx) // "" for a level that locks gaps
 	if byDefault && err == nil {
 		s.settings.defaultLevel = cmp.Or(level, withGaps)
 	}

@@ -26,11 +26,11 @@ type cascade struct {
 	listed rowFilter
 	// edges are the foreign keys that update rows, with those nearest to the statement's table first.
 	edges []edge
-	// updates is true if the statement deletes no rows. A row that is missing afterwards must then have a new primary
-	// key.
+	// onlyUpdates is true if the statement deletes no rows. A row that is missing afterwards must then have a new
+	// primary key.
 	updates bool
-	// nested is true if one of the statement's rows is deleted by a cascade from another of its rows. The server's
-	// count of affected rows may omit that row.
+	// deletesOwnRows is true if one of the statement's rows is deleted by a cascade from another of its rows. The
+	// server's count of affected rows may omit that row.
 	nested bool
 	// selfUpdates is true if a foreign key updates rows of the statement's own table.
 	selfUpdates bool
@@ -79,6 +79,7 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 			return nil, err
 		}
 	}
+
 	var seen rowFilter
 	seen.pass(own.id(), own)
 	c.listed.pass(t.Table.FullName(), own) // Keep the statement's own rows out of c.sets, because the strategy records them.
@@ -105,6 +106,7 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 				c.edges = append(c.edges, edge{parent, child, key})
 				c.selfUpdates = c.selfUpdates || ownTable
 			} else if ownTable && len(fresh) < len(child.rows.Rows) {
+				// The cascade deletes a row of the statement's table that has been seen before.
 				c.nested = true
 			}
 			child.rows.Rows = fresh
@@ -185,8 +187,8 @@ func (s *Step) lookupChild(ctx context.Context, key schema.Reference) (*schema.T
 	return s.Lookup(ctx, s.Session.Path(), plan.Name{Schema: key.Schema, Table: key.Table})
 }
 
-// checkUnproven refuses to delete or correct a row that violates an unproven constraint. That is a constraint added
-// with NOT VALID, so that existing rows were never checked. A rollback could not write the old row back, because the
+// checkNotValidConstraints refuses to delete or correct a row that violates a constraint that was added with NOT VALID.
+// Existing rows were never checked against that constraint. A rollback could not write the old row back, because the
 // constraint does apply to new writes.
 func checkUnproven(ctx context.Context, s *Step, set rowSet) error {
 	for _, constraint := range set.table.Unproven {

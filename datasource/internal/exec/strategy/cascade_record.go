@@ -83,8 +83,8 @@ func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 	return nil
 }
 
-// differ reports whether any row has different values in was and is, in one of the columns. Both images must have the
-// same rows in the same order.
+// columnsDiffer reports whether any row has different values in oldRows and newRows, in one of the columns. Both images
+// must have the same rows in the same order.
 func differ(was, is image.Image, columns []string) bool {
 	for i, row := range was.Rows {
 		for _, column := range columns {
@@ -100,6 +100,7 @@ func differ(was, is image.Image, columns []string) bool {
 // lockRekeyed adds lock keys for the new primary keys that foreign keys have given to child rows. It finds these rows
 // by following the foreign keys again from the statement's updated rows.
 func (c *cascade) lockRekeyed(ctx context.Context) error {
+	// Stop at the last foreign key that changes a primary key. The earlier ones may be needed to reach it.
 	edges := c.edges
 	for len(edges) > 0 && !edges[len(edges)-1].rekeys() {
 		edges = edges[:len(edges)-1]

@@ -100,6 +100,7 @@ func runCTE(ctx context.Context, s *Step, cte dialect.CTE, writers []*cteWriter)
 	if err := checkLocked(ctx, s, writers); err != nil {
 		return session.Result{}, err
 	}
+
 	out.Summary = session.Affected(len(visible))
 	if out.Rows != nil {
 		out.Rows.Filter(func(i int) bool { return visible[i] })

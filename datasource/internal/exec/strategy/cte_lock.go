@@ -44,7 +44,7 @@ func (w *cteWriter) lock(ctx context.Context, s *Step) error {
 	return err
 }
 
-// checkLocked sets the missed rows of each writer after a run, and returns errNotLocked if there are any.
+// checkLocked sets the notLocked rows of each writer after a run, and returns errNotLocked if there are any.
 func checkLocked(ctx context.Context, s *Step, writers []*cteWriter) (missed error) {
 	for _, w := range writers {
 		var err error
@@ -63,9 +63,9 @@ func checkLocked(ctx context.Context, s *Step, writers []*cteWriter) (missed err
 	return missed
 }
 
-// sortUpserted splits the rows of an upsert on a partitioned table into updates and inserts. The statement's result
+// splitUpserted splits the rows of an upsert on a partitioned table into updates and inserts. The statement's result
 // reports all of them as inserted. Rows that were locked beforehand must have existed, so they are updates. If the
-// database shows that any of the remaining rows existed too, all remaining rows are marked as missed.
+// database shows that any of the remaining rows existed too, all remaining rows are stored in w.notLocked.
 func (w *cteWriter) sortUpserted(ctx context.Context, s *Step) (err error) {
 	inserted := &w.changes[sqlparse.Insert]
 	updated := &w.changes[sqlparse.Update]

@@ -105,12 +105,12 @@ func changedRows(writers []*cteWriter, table *schema.Table) (rows image.Image) {
 	return rows
 }
 
-// reread refreshes the writer's after images, because foreign key actions run after RETURNING and may have changed the
-// rows again.
+// refreshAfterImages reads the writer's after images again, because foreign key actions run after RETURNING and may
+// have changed the rows again.
 //
 // The statement itself may have made these rows refer to a deleted row. In that case findCascade has not seen them, and
-// their own children are unknown. So reread refuses the statement if the cascade deleted one of these rows, or could
-// continue from it.
+// their own children are unknown. So refreshAfterImages refuses the statement if the cascade deleted one of these rows,
+// or could continue from it.
 func (w *cteWriter) reread(ctx context.Context, s *Step) error {
 	if reached, err := w.refersTo(ctx, s, s.Unseen.Tables, true); err != nil || !reached {
 		return err

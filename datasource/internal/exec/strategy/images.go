@@ -37,8 +37,8 @@ func betweenImages(ctx context.Context, s *Step) (session.Result, error) {
 // runImaged runs the statement after its before image b has been read.
 //
 // Normally the count of affected rows proves that only rows of b changed. If it cannot, runImaged restricts the
-// statement to the keys of b, or uses another proof. For example, the count of a nested DELETE (see cascade.nested)
-// omits the rows that a cascade deleted first.
+// statement to the keys of b, or uses another proof. For example, the count of a DELETE omits the rows that a cascade
+// deleted first (see cascade.deletesOwnRows).
 func runImaged(ctx context.Context, s *Step, b before) (outcome, error) {
 	st := s.Statement
 	switch nested := b.cascade.nested && s.caps.RowLocks; {

@@ -47,9 +47,9 @@ func insertByKeys(ctx context.Context, s *Step) (_ session.Result, err error) {
 	return out.Result, s.recorder.Record(t.Table, image.Image{}, after)
 }
 
-// readInserted reads the after image of an INSERT by primary keys, and fails unless it finds exactly made rows.
-// generated is the position of an auto-generated column in the primary key, or -1. readInserted fills in that part of
-// each key from the last insert ID.
+// readInserted reads the after image of an INSERT by primary keys, and fails unless it finds exactly insertedCount
+// rows. generated is the position of an auto-generated column in the primary key, or -1. readInserted fills in that
+// part of each key from the last insert ID.
 func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, generated, made int) (after image.Image, err error) {
 	table := s.Targets[0].Table
 	if made == 0 {

@@ -73,6 +73,7 @@ func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return session.Result{}, err
 	}
+
 	// A prepared statement may convert its arguments to the types of its previous execution. Put a hash of the argument
 	// types into the text, so that each combination of types is prepared separately.
 	types := fnv.New64a()

@@ -290,6 +290,7 @@ func (sel *Selection) addTo(locks *image.Locks) (err error) {
 	return err
 }
 
+// checkReadSize refuses a SELECT that has found more than maxReadRows rows.
 func checkReadSize(t plan.Target, rows int) error {
 	if rows <= maxReadRows {
 		return nil

@@ -57,8 +57,8 @@ type TableRows struct {
 // too long to be checked.
 func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany bool) (Observation, error) {
 	var o Observation
-	var inline *Selection
-	var separate []*Selection
+	var inline *Selection     // the SELECT whose rows the query returns
+	var separate []*Selection // the SELECTs whose rows are read after the query
 	for _, sel := range selections {
 		switch {
 		case sel.Inline:
@@ -80,6 +80,7 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 	if o.Partial && inline == nil && len(separate) == 0 {
 		return o, ErrManyRows
 	}
+
 	if inline == nil || expectMany {
 		out, err := s.run(ctx)
 		o.Result = out.Result

@@ -131,6 +131,7 @@ func (t *oneTrip) assemble() {
 	if len(before) == 0 {
 		before = append(before, query(dialect.Statement{SQL: "SELECT 1"}))
 	}
+
 	t.change.Before = before
 	if t.plan.After.SQL != "" {
 		t.change.After = append(before[len(before):], query(t.plan.After)) // reuses the spare capacity of before
@@ -187,7 +188,7 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 	if err != nil {
 		return err
 	}
-	t.Session.TakeChecks()
+	t.Session.TakeChecks() // discard any checks that are still deferred
 	t.verify(t.Targets[0])
 	return nil
 }

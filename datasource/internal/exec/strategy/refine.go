@@ -15,9 +15,9 @@ import (
 // ExpressionsPerQuery is the maximum number of expressions that AT evaluates in one SELECT.
 const ExpressionsPerQuery = 500
 
-// refine implements plan.AskZero, plan.SelectRows and plan.EvaluateKeys. The planner does no I/O, so it returns these
-// preliminary strategies when the plan of an INSERT depends on information from the database. refine queries that
-// information, and replaces s.Plan with the refined plan.
+// refinePlan implements plan.AskZero, plan.SelectRows and plan.EvaluateKeys. The planner does no I/O, so it returns
+// these preliminary strategies when the plan of an INSERT depends on information from the database. refinePlan queries
+// that information, and replaces s.Plan with the refined plan.
 func refine(ctx context.Context, s *Step) (err error) {
 	if err := s.Session.Flush(ctx); err != nil {
 		return err
@@ -94,8 +94,10 @@ func evaluate(ctx context.Context, s *Step, t plan.Target) ([][]sqlparse.Value, 
 		}
 		values = append(values, answer[0]...)
 	}
+
+	// Put the computed values into both the rows and the text.
 	rows := slices.Clone(st.Rows)
-	done := 0
+	done := 0 // the length of the prefix of st.Text that has been copied
 	var text strings.Builder
 	for i, p := range s.Expressions {
 		written := st.Rows[p.Row][p.Column]

@@ -72,11 +72,11 @@ func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error)
 	return &view, nil
 }
 
-// verify schedules the check that the cached schema of a target is still current.
+// scheduleSchemaCheck schedules the check that the cached schema of a target is still current.
 //
 // A statement that takes no images may run without the privileges that the check needs for its table lock. Missing
-// privileges show up in the table's Hazards. In that case verify drops the table from the cache instead, so that the
-// next statement reads its schema again.
+// privileges show up in the table's Hazards. In that case the table is dropped from the cache instead, so that the next
+// statement reads its schema again.
 func (s *Step) verify(t plan.Target) {
 	if (s.Strategy == plan.Direct || s.Strategy == plan.CheckThenRun) && len(t.Table.Hazards) > 0 {
 		s.dialect.Tables().Invalidate(t.Statement.Schema, t.Statement.Table)

@@ -29,9 +29,9 @@ func (s *Step) expectLateRows(ctx context.Context) (err error) {
 	return err
 }
 
-// rematch runs a strategy. If the strategy called expectLateRows and then changed a late row, rematch rolls back to the
-// savepoint and runs it again. The first statement of a transaction has no savepoint, and the executor restarts the
-// transaction instead.
+// retryOnLateRows runs a strategy. If the strategy called expectLateRows and then changed a late row, retryOnLateRows
+// rolls back to the savepoint and runs it again. The first statement of a transaction has no savepoint, and the
+// executor restarts the transaction instead.
 func rematch(ctx context.Context, s *Step, run strategy) (session.Result, error) {
 	for {
 		s.beforeLateRows = nil

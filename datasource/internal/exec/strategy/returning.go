@@ -195,6 +195,7 @@ func runReturningColumns(ctx context.Context, s *Step, columns [][]schema.Column
 	if !s.caps.ReturnsImages || s.Statement.Joined != nil || first.View != nil {
 		return s.send(ctx, s.extended(strings.Join(lists, ", "), n))
 	}
+
 	lists = append(lists, s.returner().RowOrigin(first.Table, s.Statement.Qualifier()))
 	out, err := s.send(ctx, s.extended(strings.Join(lists, ", "), n+originColumns))
 	if err != nil {

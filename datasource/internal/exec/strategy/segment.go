@@ -47,8 +47,11 @@ type Segment struct {
 func NewSegment(env Env, batcher session.Batcher) *Segment {
 	env.ExpectsLateRows = true
 	return &Segment{
-		Env: env, batcher: batcher,
-		prepared: map[*schema.Table]bool{}, settings: map[uint32]map[string]string{}, matched: map[*Step]image.Image{},
+		Env:      env,
+		batcher:  batcher,
+		prepared: map[*schema.Table]bool{},
+		settings: map[uint32]map[string]string{},
+		matched:  map[*Step]image.Image{},
 	}
 }
 

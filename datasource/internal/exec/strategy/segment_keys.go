@@ -20,6 +20,7 @@ type lockMode struct {
 	group  string
 }
 
+// add adds the keys of rows in the lock mode that the statement s needs.
 func (k rowKeys) add(ctx context.Context, s *Step, rows image.Image) {
 	var mode lockMode
 	table := s.Targets[0].Table
@@ -32,6 +33,7 @@ func (k rowKeys) add(ctx context.Context, s *Step, rows image.Image) {
 	_ = k[mode].Add(table, rows) // Ignore an invalid key here. If the row exists, recording it reports the error.
 }
 
+// union returns the keys of all lock modes as one set.
 func (k rowKeys) set() lockkey.Set {
 	var sets []lockkey.Set
 	for mode, rows := range k {
@@ -57,6 +59,7 @@ func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
 		known := s.KnownRows()
 		keys.add(ctx, s, known)
 		if len(known.Rows) > 0 && len(s.Conflicts) <= len(s.Statement.Rows) {
+			// The keys are known, and an upsert has no further unique indexes to search.
 			continue
 		}
 		columns := rowread.KeyColumns(s.Targets[0].Table)

@@ -42,8 +42,8 @@ func (s *Step) beforeQuery() session.Command {
 	return session.Command{}
 }
 
-// send runs all statements in one batch. If before[i] is not empty, that query runs directly before statement i, and
-// its rows are returned in old[i]. After an error, results covers only the statements before the failure.
+// send runs all statements in one batch. If imageQueries[i] is not empty, that query runs directly before statement i,
+// and its rows are returned in oldRows[i]. After an error, results covers only the statements before the failure.
 func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][]any, results []session.Result, err error) {
 	var commands []session.Command
 	for i, s := range g.Steps {
@@ -59,8 +59,11 @@ func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][
 			commands = append(commands, s.returningImages(s.Targets[0].Table))
 		}
 	}
+
 	g.Changed = true
 	answers, err := g.batcher.RunBatch(ctx, commands)
+
+	// Assign the answers to their statements. After an error, they end at the command that failed.
 	old = make([][][]any, len(g.Steps))
 	for i, s := range g.Steps {
 		if before[i].SQL != "" && len(answers) > 0 {
@@ -94,6 +97,7 @@ func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
 			}
 		}
 	}
+
 	old, results, err := g.send(ctx, before)
 	if err != nil {
 		return results, err
@@ -119,8 +123,8 @@ func (g *Segment) startRecording(ctx context.Context, s *Step) {
 	s.recorder.Settings = g.settings
 }
 
-// record records one statement, given the raw rows of its before image (old) and of AT's RETURNING columns (extra). It
-// must not query the database, because the later statements have already run.
+// record records one statement, given the raw rows of its before image (oldValues) and of AT's RETURNING columns
+// (extra). It must not query the database, because the later statements have already run.
 func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error {
 	table := s.Targets[0].Table
 	if s.Strategy == plan.KeylessReturning {
@@ -141,6 +145,7 @@ func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error
 	if s.Strategy != plan.UpsertReturning {
 		return recordReturned(ctx, s, b, returned)
 	}
+
 	// Keep only the conflicting rows that the upsert returned. The others are unchanged, unless one of them got a new
 	// primary key. The comparison of counts below detects that case too.
 	was, _, err = image.Split(table, was, returned)

@@ -84,8 +84,8 @@ func (s *Step) carry(ctx context.Context, writes bool, queries ...dialect.Statem
 	return s.Session.Carry(ctx, writes, queries...)
 }
 
-// imageSession is the session behind Step.Reader. It sends queries through Step.carry, so that the first image query
-// shares its round trip with the deferred work.
+// imageSession is the session behind Step.Reader. It sends queries through Step.queryWithDeferred, so that the first
+// image query shares its round trip with the deferred work.
 type imageSession struct{ step *Step }
 
 func (s imageSession) Query(ctx context.Context, query string, args ...any) ([][]any, error) {

@@ -77,10 +77,11 @@ type Step struct {
 	lockedByRead lockkey.Set
 	// countsWrites is true if the server's write counters are read around the statement, to keep Written up to date.
 	countsWrites bool
-	// foreseen holds the only existing rows that a guarded upsert can change (see guardUpsert). It is nil for other
-	// statements.
+	// lockedConflicts holds the only existing rows that a guarded upsert can change, called the foreseen rows (see
+	// guardUpsert). It is nil for other statements.
 	foreseen *conflicts
-	// beforeLateRows is the checkpoint from which rematch runs the statement again. It is set by expectLateRows.
+	// beforeLateRows is the checkpoint from which retryOnLateRows runs the statement again. It is set by
+	// expectLateRows.
 	beforeLateRows *attempt.Checkpoint
 	// secured lists the tables with row-level security that the statement may have changed through foreign keys.
 	secured []securedTable
@@ -239,5 +240,8 @@ func (s *Step) readSettings(ctx context.Context, table *schema.Table) (err error
 	return err
 }
 
+// imageReturner returns the dialect as an ImageReturner. It panics for a dialect that is not one.
 func (s *Step) returner() dialect.ImageReturner { return s.dialect.(dialect.ImageReturner) }
-func (s *Step) keyFinder() dialect.KeyFinder    { return s.dialect.(dialect.KeyFinder) }
+
+// keyFinder returns the dialect as a KeyFinder. It panics for a dialect that is not one.
+func (s *Step) keyFinder() dialect.KeyFinder { return s.dialect.(dialect.KeyFinder) }

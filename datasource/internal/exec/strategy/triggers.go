@@ -103,6 +103,7 @@ func tryUndo(ctx context.Context, s *Step) error {
 		return sqlparse.Refuse(fmt.Sprintf("table %s: a trial shows that this role could not roll the statement back: %v", s.Targets[0].Table.Name, failure),
 			"let the row-level security policies allow the opposite change of these rows, or use a role with BYPASSRLS for this data source")
 	}
+
 	var names []string
 	for _, c := range s.Changes() {
 		for _, r := range c.Table.Triggers {

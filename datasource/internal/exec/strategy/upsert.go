@@ -91,7 +91,7 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 // row and 2 for an updated row.
 //
 // The check detects a phantom: a row that another transaction inserted between the search and the statement. AT would
-// mistake that row for one that the statement inserted, and a rollback would delete it.
+// assume that the statement had inserted that row, and a rollback would delete it.
 func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 	st := s.Targets[0].Statement
 	if !s.caps.RowLocks && st.Conflict != sqlparse.Skip {

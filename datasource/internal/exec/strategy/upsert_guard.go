@@ -74,7 +74,7 @@ func withExistingIDs(s *Step, old conflicts) string {
 	if !replaceable || !unambiguous {
 		return s.Request.SQL
 	}
-	// Parse again, because evaluate may have put computed values into the text.
+	// Parse again, because evaluateExpressions may have put computed values into the text.
 	st, err := s.dialect.Parse(s.Request.SQL, s.Session.QuoteMode())
 	if err != nil {
 		return s.Request.SQL
@@ -224,7 +224,7 @@ func sendSkipping(ctx context.Context, s *Step, cmd session.Command) (outcome, e
 }
 
 // findSkipped is called after an INSERT has skipped more rows than foreseen. It looks for the existing rows that caused
-// the skips. If they explain all skipped rows, it stores them in s.foreseen and returns true.
+// the skips. If they explain all skipped rows, it stores them in s.lockedConflicts and returns true.
 //
 // It uses a second connection to distinguish existing rows from new rows. That connection sees the committed rows that
 // the statement conflicted with and locked, but not the rows that the statement inserted. This does not work if the
@@ -239,6 +239,7 @@ func findSkipped(ctx context.Context, s *Step, skipped int) (bool, error) {
 	if slices.ContainsFunc(s.Journal.Changes(), mayHaveFreed) || slices.ContainsFunc(s.Conflicts, zoned) {
 		return false, nil
 	}
+
 	brief, cancel := context.WithTimeout(ctx, session.SideWait)
 	defer cancel()
 	searches := slices.Clone(s.foreseen.hits)

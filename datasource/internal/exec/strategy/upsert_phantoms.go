@@ -31,7 +31,7 @@ type phantomCheck struct {
 }
 
 // startPhantomCheck decides whether the upsert needs a phantomCheck, and if so reads the write counters. Call it after
-// the search that found old, and before the statement.
+// the search that found the existing rows, and before the statement.
 func startPhantomCheck(ctx context.Context, s *Step, old conflicts) (phantomCheck, error) {
 	allLocked := len(old.hits) == len(s.Conflicts)
 	if !s.caps.ScanLocks || s.LocksOnly || s.Targets[0].Statement.Conflict == sqlparse.Skip || allLocked {
@@ -82,8 +82,8 @@ func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.I
 	return checkUncommitted(ctx, s, d.made)
 }
 
-// checkUncommitted verifies on another connection that none of the supposedly new rows in made is committed. It also
-// fails if that connection cannot run the query.
+// checkUncommitted verifies on another connection that none of the supposedly new rows in insertedRows is committed. It
+// also fails if that connection cannot run the query.
 func checkUncommitted(ctx context.Context, s *Step, made image.Image) error {
 	table := s.Targets[0].Table
 	keys, err := rowread.Keys(table, made)

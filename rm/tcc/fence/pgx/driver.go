@@ -64,6 +64,7 @@ type boundTx func(end func(pgx.Tx, context.Context) error) error
 func (t boundTx) Commit() error   { return t(pgx.Tx.Commit) }
 func (t boundTx) Rollback() error { return t(pgx.Tx.Rollback) }
 
+// txOrPool returns the open transaction, or the pool if there is none.
 func (c *conn) target() Pool {
 	if c.tx != nil {
 		return c.tx
@@ -94,6 +95,7 @@ func values(args []driver.NamedValue) (plain []any) {
 	return plain
 }
 
+// rows adapts pgx.Rows to driver.Rows.
 type rows struct{ inner pgx.Rows }
 
 func (r rows) Columns() (names []string) {

@@ -57,6 +57,7 @@ func Register[T any](ctx context.Context, c rm.Coordinator, f *Fence, a Action[T
 	})
 }
 
+// phaseFunc is the type of Fence.Try, Fence.Confirm and Fence.Cancel.
 type phase func(context.Context, rm.Branch, *Script, []string, ...any) error
 
 func (a Action[T]) run(ctx context.Context, p phase, s *Script, arg T) error {

@@ -125,16 +125,18 @@ func (f *Fence) Cancel(ctx context.Context, b rm.Branch, s *Script, keys []strin
 }
 
 // advance atomically runs s and changes the record's status to "to", provided that the current status is "from". It
-// returns the status that the record had before the call.
+// returns the status that the record had before the call, or "" together with an error.
 func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script, keys []string, args []any) (string, error) {
 	ttl := f.cfg.Keep.Milliseconds()
 	if to == tried {
-		ttl = 0
+		ttl = 0 // the record of an unfinished branch never expires
 	}
 	reply, err := s.fenced.Run(ctx, f.client, append([]string{record}, keys...), append([]any{from, to, ttl}, args...)...).StringSlice()
 	if redis.HasErrorPrefix(err, "CROSSSLOT") {
 		err = fmt.Errorf("%w; give the keys %q one hash tag, as in stock:{42}", err, keys)
 	}
+
+	// The reply has two strings: the outcome, and a detail.
 	switch {
 	case err != nil:
 		return "", explain(err)
@@ -147,6 +149,8 @@ func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script,
 	case reply[0] == "failed":
 		return "", fmt.Errorf("the script failed, and changed nothing: %s", reply[1])
 	}
+
+	// The record did not have the status "from", so s has not run. The detail is the record's actual status.
 	switch found := reply[1]; found {
 	case absent, tried, committed, rolledBack, suspended:
 		return found, nil

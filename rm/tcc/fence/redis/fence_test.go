@@ -116,7 +116,7 @@ func (e env) race(t *testing.T) {
 	assert.Zero(t, e.number(t, keys[0]))
 }
 
-// snapshot lists the contents of KEYS, and whether they expire.
+// snapshot is a Lua script that lists the contents of KEYS, and whether they expire.
 const snapshot = `local all = {}
 for _, k in ipairs(KEYS) do
   local kind, v = redis.call('TYPE', k).ok, {}
@@ -222,7 +222,7 @@ func TestStreamsWithoutRestore(t *testing.T) {
 	assert.EqualValues(t, 2, e.rdb.XLen(ctx, keys[0]).Val(), "a script that cannot be undone is not repeated")
 }
 
-// scriptChecker answers as Alibaba Cloud documents it for the proxy of a cluster.
+// scriptChecker rejects scripts with the error that Alibaba Cloud documents for its cluster proxy.
 type scriptChecker struct{ redis.Cmdable }
 
 var errScriptCheck = errors.New("ERR bad lua script for redis cluster, all the keys that the script uses should be passed using the KEYS array")

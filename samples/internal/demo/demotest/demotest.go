@@ -76,6 +76,7 @@ func (s shop) hasSold(t *testing.T, n int) {
 	}, time.Minute, 10*time.Millisecond)
 }
 
+// concurrentOrders mixes orders that can commit with orders that must roll back, and checks that the databases agree.
 func concurrentOrders(t *testing.T, s shop) {
 	var sold atomic.Int32
 	var customers sync.WaitGroup

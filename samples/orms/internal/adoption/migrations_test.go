@@ -106,7 +106,8 @@ func TestMigrationsAtStartUp(t *testing.T) {
 	}
 }
 
-// startThreeTimes migrates a fresh, an outdated and a current database, each time with the coordinator stopped.
+// startThreeTimes starts a service three times, so that it migrates a fresh, an outdated and a current database. The
+// coordinator is stopped before each migration.
 func startThreeTimes(t *testing.T, server string, preset int, run migrator) {
 	cfg := newDatabase(t, server)
 	for i, state := range []string{"fresh", "outdated", "current"} {

@@ -46,7 +46,7 @@ func newDatabase(t *testing.T, server string) (cfg datasource.Config) {
 	return cfg
 }
 
-// startService opens a client and its database until the test ends.
+// startService opens a Qiao client and its database. Both are closed when the test ends.
 func startService(t *testing.T, address string, preset int, cfg datasource.Config) (*client.Client, *sql.DB) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop", Preset: preset})
 	require.NoError(t, err)

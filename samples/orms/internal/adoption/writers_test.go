@@ -46,7 +46,8 @@ func checkOut(db *gorm.DB, shopper int) error {
 	return db.Model(&product{ID: 1}).Update("stock", gorm.Expr("stock - ?", item.Quantity)).Error
 }
 
-// addToCart is a find-or-create. It starts again if a checkout deletes the row between the two statements.
+// addToCart finds or creates the shopper's cart item, and increments its quantity. It starts again if a checkout
+// deletes the row between the two statements.
 func addToCart(db *gorm.DB, shopper int) error {
 	for {
 		var item cartItem
@@ -69,7 +70,7 @@ func raisePrice(db *gorm.DB) error {
 	return db.Save(&p).Error
 }
 
-// This is the recipe of docs/at.md: every writer of a shared table uses Run with retries.
+// This test follows the advice in docs/at.md: every writer of a shared table uses Run with retries.
 func TestOtherWritersUnderLoad(t *testing.T) {
 	onEachServer(t, func(t *testing.T, server string) {
 		c, db := startService(t, servertest.Start(t), 2, newDatabase(t, server))

@@ -35,11 +35,11 @@ var (
 	jsonFile      = flag.String("json", "", "also write the results as JSON to this absolute `path`")
 )
 
-// result holds the figures of one workload in one mode.
+// result holds the measurements of one workload in one mode.
 type result struct {
 	Database, Workload, Mode string
 	Warmup, Timed            tally
-	Rate                     float64 // committed orders a second
+	Rate                     float64 // committed orders per second
 	RatioToAT                float64 `json:",omitzero"`
 	DurableWritesPerOrder    float64
 	// These counts include the warm-up.
@@ -49,7 +49,7 @@ type result struct {
 	durableWrites float64
 }
 
-// BenchmarkReads compares the modes on each workload and prints a Markdown table: see make reads.
+// BenchmarkReads compares the modes on each workload, and prints a Markdown table. Run it with "make reads".
 func BenchmarkReads(b *testing.B) {
 	require.True(b, *duration > 0 && *rounds > 0 && *callers > 0, "--duration, --rounds and --callers must be positive")
 	chosenWorkloads := choose(b, workloads, *workloadNames)
@@ -86,7 +86,8 @@ func choose[T fmt.Stringer](b *testing.B, all []T, names string) (chosen []T) {
 	return chosen
 }
 
-// measure interleaves the modes, so that a change in the machine's speed affects all of them.
+// measure runs a workload in each mode. The modes take turns, so that a change in the machine's speed affects all of
+// them.
 func measure(b *testing.B, coordinator string, db database, w workload, modes []mode) (results []*result) {
 	for _, m := range modes {
 		r := &result{Database: db.name, Workload: w.name, Mode: m.name, shop: deploy(b, coordinator, db, m, w)}
@@ -129,7 +130,8 @@ func (r *result) takeTurn(label string, total *tally, length time.Duration) {
 		r.Database, r.Workload, r.Mode, label, float64(total.Committed)/total.Seconds, total.Failed)
 }
 
-// innoDBDeadlocks returns the counter of the whole server, which includes the deadlocks that AT hides by retrying.
+// innoDBDeadlocks returns the deadlock counter of the whole database server. It includes the deadlocks that AT hides by
+// retrying.
 func (d *deployment) innoDBDeadlocks() int {
 	if d.config.Driver != "mysql" {
 		return 0
@@ -137,7 +139,8 @@ func (d *deployment) innoDBDeadlocks() int {
 	return d.queryInt("SELECT `count` FROM information_schema.innodb_metrics WHERE name = 'lock_deadlocks'")
 }
 
-// stopAndCountPostgreSQLDeadlocks stops the replicas first, because open sessions publish their statistics seconds late.
+// stopAndCountPostgreSQLDeadlocks returns the database's deadlock counter. It stops the replicas first, because open
+// sessions publish their statistics with a delay of seconds.
 func (d *deployment) stopAndCountPostgreSQLDeadlocks() int {
 	for _, replica := range d.replicas {
 		require.NoError(d.t, replica.Stop())

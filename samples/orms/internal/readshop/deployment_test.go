@@ -63,7 +63,7 @@ func (m mode) String() string { return m.name }
 
 var errDeclined = errors.New("the payment was declined")
 
-// deployment is two replicas of the shop with their own database and payment provider.
+// deployment runs two replicas of the shop, with a database and a payment provider that no other deployment uses.
 type deployment struct {
 	t        testing.TB
 	config   Config
@@ -145,7 +145,8 @@ func (d *deployment) handlePayment(_ *http.Request, c *checkout) error {
 	return nil
 }
 
-// place sends one request and records it in the ledger. It returns nil for a commit, errDeclined, or the cause of a failure.
+// place sends one request and records it in the ledger. It returns nil if the order was committed, errDeclined if its
+// payment was declined, and otherwise the cause of the failure.
 func (d *deployment) place(c checkout, calls []string, duringPayment func()) error {
 	d.payments.Store(c.Number, duringPayment)
 	query := url.Values{}
@@ -170,11 +171,11 @@ func (d *deployment) url(turn int, endpoint string) string {
 	return "http://" + d.replicas[turn%len(d.replicas)].Address + "/" + endpoint
 }
 
-// tally counts the outcomes of orders. The admin's failures count as failed orders.
+// tally counts the outcomes of orders. A failed request of the admin counts as a failed order.
 type tally struct {
 	mu                                    sync.Mutex
 	Orders, Committed, Failed, AdminSaves int
-	Errors                                []string // the first few
+	Errors                                []string // only the first few errors
 	Seconds                               float64
 }
 

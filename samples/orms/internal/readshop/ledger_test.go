@@ -70,8 +70,8 @@ func (l *ledger) recordReads(c checkout) {
 	}
 }
 
-// dirtyValues counts the rows that a query returned with another request's change that was later rolled back.
-// The results of count-orders and list-orders are not checked.
+// dirtyValues counts dirty reads: rows that a query returned with another request's change, which was later rolled
+// back. The results of count-orders and list-orders are not checked.
 func (d *deployment) dirtyValues() int {
 	d.ledger.mu.Lock()
 	defer d.ledger.mu.Unlock()
@@ -82,7 +82,8 @@ func (d *deployment) dirtyValues() int {
 	return count
 }
 
-// lostUpdates counts the updates by which the stock and the tax setting differ from the sum of the committed requests.
+// lostUpdates compares the final stock and tax setting with the sum of the committed requests, and returns the
+// difference as a number of updates.
 func (d *deployment) lostUpdates() int {
 	d.settle()
 	var final checkout

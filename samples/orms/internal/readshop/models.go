@@ -102,6 +102,7 @@ func Seed(db *gorm.DB, pastOrders int) error {
 	)
 }
 
+// insert inserts count rows, each of which it gets from the function row.
 func insert[T any](db *gorm.DB, count int, row func(i int) T) error {
 	rows := make([]T, count)
 	for i := range rows {

@@ -13,7 +13,7 @@ import (
 
 var preset = flag.Int("preset", 2, "the preset that TestPreset checks")
 
-// TestPreset checks that the preset protects each workload without failing or serialising its orders.
+// TestPreset checks that the preset protects each workload, without making its orders fail or run one at a time.
 func TestPreset(t *testing.T) {
 	testenv.Integration(t)
 	for _, db := range []database{mariaDB, postgreSQL} {
@@ -29,8 +29,8 @@ func TestPreset(t *testing.T) {
 	}
 }
 
-// checkPaymentsOverlap runs a whole order during the payment call of another. Both read the same setting, category and
-// best sellers, but buy different products.
+// checkPaymentsOverlap checks that a whole order can run during the payment call of another order. Both orders read the
+// same setting, category and best sellers, but buy different products.
 func checkPaymentsOverlap(t *testing.T, d *deployment) {
 	for _, calls := range [][]string{shopCalls, {"best-sellers", "buy-in-tx", pay}} {
 		order := func(user uint) checkout {
@@ -58,7 +58,8 @@ func checkWorkload(t *testing.T, d *deployment) {
 		run(64) // orders may fail until the coordinator has learned that the row's readers save it
 		orders = 40
 	case "get-by-id", "rare-save":
-		// Colliding saves must fail. The benchmark measures how often; this sample is too small for a tight bound.
+		// Colliding saves must fail. The benchmark measures how often they do; this test has too few orders for a tight
+		// limit.
 		allowedFailures = orders / 3
 	case "count", "long-list":
 		orders = 16

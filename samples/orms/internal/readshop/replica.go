@@ -51,6 +51,7 @@ func Serve(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
+
 	mux := http.NewServeMux()
 	for name, run := range endpoints {
 		endpoint := handler(func(r *http.Request, c *checkout) error { return run(db.WithContext(r.Context()), c) })
@@ -66,6 +67,7 @@ func Serve(ctx context.Context, cfg Config) error {
 	return http.ListenAndServe(cfg.Address, mux)
 }
 
+// connect opens the database. Without a coordinator, it returns a plain pool and a nil transaction manager.
 func (cfg Config) connect(ctx context.Context) (*sql.DB, *tm.Manager, error) {
 	if cfg.Coordinator == "" {
 		pool, err := sql.Open(cfg.Driver, cfg.DSN)
@@ -79,6 +81,7 @@ func (cfg Config) connect(ctx context.Context) (*sql.DB, *tm.Manager, error) {
 	return pool, c.TM(), err
 }
 
+// callAll posts the checkout to each URL in turn, and stops at the first error.
 func (cfg Config) callAll(ctx context.Context, urls []string, c *checkout) error {
 	for _, url := range urls {
 		via := qiaoClient

@@ -44,6 +44,7 @@ var endpoints = map[string]step{
 	"list-orders":  listOrders,
 }
 
+// sequence returns a step that runs steps in order, and stops at the first error.
 func sequence(steps ...step) step {
 	return func(db *gorm.DB, c *checkout) error {
 		for _, run := range steps {
@@ -55,6 +56,7 @@ func sequence(steps ...step) step {
 	}
 }
 
+// transaction is like sequence, but runs the steps in one local transaction.
 func transaction(steps ...step) step {
 	return func(db *gorm.DB, c *checkout) error {
 		return db.Transaction(func(tx *gorm.DB) error { return sequence(steps...)(tx, c) })

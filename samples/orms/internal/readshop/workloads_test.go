@@ -18,8 +18,8 @@ type workload struct {
 	name       string
 	calls      []string // the endpoints that an order calls, on alternating replicas
 	oneReplica bool     // all calls go to the first replica instead
-	admin      bool     // one more caller loads and saves the tax setting
-	saveOneIn  int      // one order in this many calls loadAndSave instead
+	admin      bool     // an additional caller loads and saves the tax setting
+	saveOneIn  int      // if N > 0, one in N orders calls loadAndSave instead
 	ownUser    bool     // concurrent orders never have the same user
 	pastOrders int      // default: one for each user
 }
@@ -41,14 +41,15 @@ var workloads = []workload{
 	{name: "long-list", calls: []string{"browse", "buy", "list-orders", pay}, pastOrders: 30_000},
 }
 
-// The payment provider declines orders by their quantity. Committed stock is therefore always even, and an odd stock
-// is a dirty value. Setting SavedBy instead would turn the relative update of the stock into an overwrite.
+// The payment provider recognizes the orders to decline by their quantity. A committed stock is therefore always even,
+// and an odd stock is a dirty value. Marking the row with SavedBy instead would turn the relative update of the stock
+// into an overwrite.
 const (
 	paidQuantity     = 2
 	declinedQuantity = 1
 )
 
-// order generates the order with the given number, which is the same in every mode and run.
+// order generates the order with the given number. A number gives the same order in every mode and every run.
 func (w workload) order(number int) (c checkout, calls []string) {
 	random := rand.New(rand.NewPCG(uint64(number), 0))
 	c = checkout{Number: number, UserID: random.UintN(userCount) + 1, Quantity: paidQuantity, Viewed: randomProduct(random)}
@@ -70,7 +71,8 @@ func (w workload) order(number int) (c checkout, calls []string) {
 	return c, w.calls
 }
 
-// popularity holds the cumulative weights of a Zipf distribution with exponent 0.8. rand.Zipf needs an exponent above 1.
+// popularity holds the cumulative weights of a Zipf distribution with exponent 0.8. rand.Zipf cannot be used, because
+// it needs an exponent above 1.
 var popularity = func() (sums [productCount]float64) {
 	total := 0.0
 	for i := range sums {
