@@ -51,7 +51,8 @@ type transport struct {
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	// AllowLocal and tm.Suspend store an empty XID in the context. Such a context lacks a transaction on purpose, so it
 	// causes no warning.
-	if mayWrite(r) && r.Context().Value(xid.ContextKey) == nil && transactionOnStack() {
+	lacksXID := r.Context().Value(xid.ContextKey) == nil
+	if mayWrite(r) && lacksXID && transactionOnStack() {
 		t.app.warnOfLostContext(r)
 	}
 	return t.Transport.RoundTrip(r)
@@ -69,7 +70,8 @@ func mayWrite(r *http.Request) bool {
 func transactionOnStack() bool {
 	marker := runtime.FuncForPC(reflect.ValueOf(enterTransaction).Pointer()).Name()
 	var callers [128]uintptr
-	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers[:])])
+	depth := runtime.Callers(0, callers[:])
+	frames := runtime.CallersFrames(callers[:depth])
 	for {
 		frame, more := frames.Next()
 		if frame.Function == marker {

@@ -22,13 +22,15 @@ func (abandoned) Abandoned()        {}
 // timeout.
 func (c *Client) rollBackLateBegin(late <-chan attemptResult, wait time.Duration) {
 	select {
-	case h := <-late:
-		if begun, ok := h.answer.Message.(*protocol.GlobalBeginResult); ok && begun.XID != "" {
-			ctx, cancel := context.WithTimeout(context.Background(), preventCommitWait)
-			defer cancel()
-			// The transaction has no branches, so a failure is harmless.
-			_, _ = transactions{c}.Rollback(txlabel.Cause.With(ctx, "its caller did not wait for the begin"), begun.XID)
+	case result := <-late:
+		begun, ok := result.answer.Message.(*protocol.GlobalBeginResult)
+		if !ok || begun.XID == "" {
+			return
 		}
+		ctx, cancel := context.WithTimeout(context.Background(), preventCommitWait)
+		defer cancel()
+		// The transaction has no branches, so a failure is harmless.
+		_, _ = transactions{c}.Rollback(txlabel.Cause.With(ctx, "its caller did not wait for the begin"), begun.XID)
 	case <-time.After(wait):
 	case <-c.stopped:
 	}

@@ -46,10 +46,11 @@ func (h attemptResult) cause() error {
 type attempts struct {
 	pool *pool
 	ctx  requestContext
-	// timeout is the timeout of one attempt. It is 0 until the first attempt is sent to a Qiao node. limit is the
-	// timeout of the whole request, regardless of the caller's deadline.
-	timeout, limit time.Duration
-	// awaited counts the attempts whose results have not yet been received from the results channel.
+	// attemptTimeout is the timeout of one attempt. It is 0 until the first attempt is sent to a Qiao node.
+	timeout time.Duration
+	// requestTimeout is the timeout of the whole request, regardless of the caller's deadline.
+	limit time.Duration
+	// outstanding counts the attempts whose results have not yet been received from the results channel.
 	awaited int
 
 	// The remaining fields are reused by the next request when the value is recycled.
@@ -117,17 +118,18 @@ func (l *link) recording(respond func(rpc.Response, error)) func(rpc.Response, e
 // a Java node, send waits until the deadline.
 func (a *attempts) send(l *link, r request) attemptResult {
 	ctx := &a.ctx
-	if h, ok := a.lateResult(); ok {
-		return h
+	if result, ok := a.lateResult(); ok {
+		return result
 	}
 	clear(a.head)
 	message, head := r.messageFor(l, a.head)
 	if !l.qiao() {
-		answer, err := l.conn.Call(ctx, message, nil)
-		return attemptResult{l, answer, err}
+		response, err := l.conn.Call(ctx, message, nil)
+		return attemptResult{l, response, err}
 	}
-	begins := kindOf(message) == kindBegin
-	if begins {
+
+	isBegin := kindOf(message) == kindBegin
+	if isBegin {
 		if refusal, ok := l.throttle.rejects(time.Now()); ok {
 			return attemptResult{from: l, answer: refusal}
 		}
@@ -135,24 +137,27 @@ func (a *attempts) send(l *link, r request) attemptResult {
 	if err := ctx.Err(); err != nil {
 		return attemptResult{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Err: err}}
 	}
+
 	wait := ctx.timeLeft()
 	if a.timeout == 0 {
-		a.timeout = r.keptFor + max((wait-r.keptFor)/attemptsPerTimeout, minAttemptTimeout)
-	}
-	if begins { // Listen past the caller's deadline, for rollBackLateBegin.
-		wait = a.limit
+		// Every attempt gets the full time for which the node may hold the request, and a share of the remaining time.
+		share := (wait - r.keptFor) / attemptsPerTimeout
+		a.timeout = r.keptFor + max(share, minAttemptTimeout)
 	}
 	respond := a.expect(l)
-	if begins {
+	if isBegin {
+		wait = a.limit // Listen past the caller's deadline, for rollBackLateBegin.
 		respond = l.recording(respond)
 	}
 	l.conn.Ask(message, head, wait, respond)
-	h, err := a.await(l, r.repeatsAfterSilence(), r.key != "" || kindOf(message) != kindRegister)
+
+	mayFailOver := r.key != "" || kindOf(message) != kindRegister
+	result, err := a.await(l, r.repeatsAfterSilence(), mayFailOver)
 	if err == nil {
-		return h
+		return result
 	}
-	if over := ended(ctx); over != nil {
-		err = over
+	if ctxErr := ended(ctx); ctxErr != nil {
+		err = ctxErr
 	}
 	return attemptResult{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Sent: true, Err: err}}
 }
@@ -203,13 +208,15 @@ func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, erro
 				return h, nil
 			}
 		case <-silent:
-			ok, news := a.pool.hasAlternative(l)
-			if ok {
+			canFailOver, nextChange := a.pool.hasAlternative(l)
+			if canFailOver {
 				return attemptResult{}, errUnresponsive
 			}
-			silent, changed = nil, news
+			silent = nil
+			changed = nextChange
 		case <-changed:
-			silent, changed = l.conn.Silent(), nil
+			silent = l.conn.Silent()
+			changed = nil
 		case <-a.timer.C:
 			if timesOutFirst {
 				return attemptResult{}, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.timeout)

@@ -128,8 +128,9 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	if err := inflight.CallerTimeoutOf(ctx).AdmitBranch(ctx, r.XID); err != nil {
 		return 0, fmt.Errorf("register branch: %w", err)
 	}
-	messages := new([2]protocol.BranchRegister) // One allocation serves both messages.
-	message, hinted := &messages[0], &messages[1]
+
+	messages := new([2]protocol.BranchRegister) // One allocation serves the plain message and its variant for Qiao's nodes.
+	message := &messages[0]
 	*message = protocol.BranchRegister{
 		XID: r.XID, Type: r.Type, ResourceID: r.ResourceID,
 		LockKey: r.LockKey, ApplicationData: r.ApplicationData,
@@ -141,15 +142,17 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 		question.groups = r.Groups
 	}
 	if r.HoldsLocks {
+		hinted := &messages[1]
 		*hinted = *message
 		hinted.ApplicationData = ext.WithHoldsLocks(r.ApplicationData)
 		question.forQiao = hinted
 	}
+
 	answer, err := b.call(ctx, "register branch", question)
-	if err != nil && answer.inDoubt && kindOf(message) == kindRegister {
-		b.preventCommit(ctx, r.XID, err)
-	}
 	if err != nil {
+		if answer.inDoubt && kindOf(message) == kindRegister {
+			b.preventCommit(ctx, r.XID, err)
+		}
 		return 0, err
 	}
 	result, err := expect[*protocol.BranchRegisterResult](answer.Message, "register branch", rm.ErrRefused)
@@ -185,11 +188,12 @@ func (b branches) preventCommit(ctx context.Context, x string, cause error) {
 		}
 		// The status Finished means that this node does not know the transaction. Another node may have the transaction
 		// and its unconfirmed branch, so try again.
-		if err != nil || !sleep(ctx, delay(n)) {
-			b.c.log.WarnContext(ctx, "a transaction that must not commit could not be rolled back; the process that began it must be told of the error, or it may commit",
-				"xid", x, "cause", cause, "error", err)
-			return
+		if err == nil && sleep(ctx, delay(n)) {
+			continue
 		}
+		b.c.log.WarnContext(ctx, "a transaction that must not commit could not be rolled back; the process that began it must be told of the error, or it may commit",
+			"xid", x, "cause", cause, "error", err)
+		return
 	}
 }
 
@@ -201,9 +205,10 @@ func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
 		},
 		xid: r.XID,
 	})
-	if err == nil {
-		_, err = expect[*protocol.BranchReportResult](answer.Message, "report branch", rm.ErrRefused)
+	if err != nil {
+		return err
 	}
+	_, err = expect[*protocol.BranchReportResult](answer.Message, "report branch", rm.ErrRefused)
 	return err
 }
 
@@ -242,10 +247,10 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 		return err
 	}
 	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, "check locks", rm.ErrRefused)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !result.Lockable:
+	}
+	if !result.Lockable {
 		return lockConflict(answer.Response, result.TxResult)
 	}
 	return nil
@@ -263,11 +268,15 @@ func (b branches) CheckDecided(ctx context.Context, x, resourceID, lockKey strin
 	if err != nil {
 		return ext.Decided{}, err
 	}
+	decided := ext.ParseDecided(answer.Head)
 	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
-	if err == nil && !result.Lockable {
-		err = lockConflict(answer.Response, result.TxResult)
+	if err != nil {
+		return decided, err
 	}
-	return ext.ParseDecided(answer.Head), err
+	if !result.Lockable {
+		return decided, lockConflict(answer.Response, result.TxResult)
+	}
+	return decided, nil
 }
 
 // CheckTables implements rm.TableChecker.
@@ -281,10 +290,12 @@ func (b branches) CheckTables(ctx context.Context, x, resourceID string, tables 
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		return fmt.Errorf("%s: %w", op, rm.ErrNoTableLocks)
-	case err == nil && !result.Lockable:
+	case err != nil:
+		return err
+	case !result.Lockable:
 		return &rm.LockConflict{Holder: ext.ParseConflict(answer.Head).Holder, Message: "it has changed rows of " + strings.Join(tables, ", ")}
 	}
-	return err
+	return nil
 }
 
 // queryConfirmed sends an extension request that has the form of a lock query. A coordinator that does not know the
@@ -296,10 +307,13 @@ func (b branches) queryConfirmed(ctx context.Context, op string, r request) (rep
 		return answer, nil, err
 	}
 	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
-	if err == nil && !ext.OpOf(r.head).Confirmed(answer.Head) {
-		err = errors.ErrUnsupported
+	if err != nil {
+		return answer, result, err
 	}
-	return answer, result, err
+	if !ext.OpOf(r.head).Confirmed(answer.Head) {
+		return answer, result, errors.ErrUnsupported
+	}
+	return answer, result, nil
 }
 
 // lockConflict builds the error for a refused lock request. It adds the holder and the deadlock report, which Qiao's

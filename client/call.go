@@ -124,64 +124,96 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		}
 		tracing.End(span, cmp.Or(err, refusalIn(answer.Response)))
 	}()
-	all := c.pool.newAttempts(caller, timeout)
-	defer all.release()
-	ctx := &all.ctx
-	s := retryState{kind: kindOf(r.message), key: r.key != ""}
-	var last *link
-	var cause error
-	for v := retryAny; ; s.retries++ {
-		wanted := r.choose(last, v)
+
+	tracker := c.pool.newAttempts(caller, timeout)
+	defer tracker.release()
+	ctx := &tracker.ctx
+	state := retryState{kind: kindOf(r.message), key: r.key != ""}
+	var lastLink *link
+	var lastErr error // lastErr is nil until an attempt has failed.
+	for decision := retryAny; ; state.retries++ {
+		// Select a node.
+		wanted := r.choose(lastLink, decision)
 		if c.cfg.safeguards.Has(FailFast) && r.isNewWork(caller) {
 			wanted.maxOutage = failFastAfter
 		}
 		wanted.oneCoordinator = c.cfg.safeguards.Has(OneCoordinator) && r.isNewWork(caller)
-		l, err := c.pool.pick(ctx, wanted)
-		if err == nil && cause != nil {
-			err = ended(ctx) // This is nil while ctx has not ended.
-		}
+		l, err := c.pickForAttempt(ctx, wanted, lastErr)
 		if err != nil {
-			if cause != nil {
-				err = fmt.Errorf("%w; before that: %w", err, cause)
-			}
-			return reply{inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: err}
+			return reply{inDoubt: state.inDoubt}, state.unavailable(op, err)
 		}
 		if !l.can.Has(r.needs) {
 			return reply{}, errors.ErrUnsupported
 		}
-		h := all.send(l, r)
-		earlier := s.inDoubt
-		s.outcome, s.qiao = outcomeOf(h.answer, h.err), h.from.qiao()
-		s.inDoubt = s.inDoubt || s.outcome.leavesDoubt()
-		s.several = s.kind == kindBegin && s.outcome != answered && c.pool.several()
-		if cause == nil && ctx.Err() != nil && errors.Is(h.err, ctx.Err()) && context.Cause(ctx) != errRequestTimeout && !l.unresponsive() {
-			if s.kind == kindBegin && all.awaited > 0 {
-				c.spawn(func() { c.rollBackLateBegin(all.results, timeout) })
+
+		// Make the attempt.
+		result := tracker.send(l, r)
+		earlierInDoubt := state.inDoubt
+		state.outcome = outcomeOf(result.answer, result.err)
+		state.qiao = result.from.qiao()
+		state.inDoubt = state.inDoubt || state.outcome.leavesDoubt()
+		state.several = state.kind == kindBegin && state.outcome != answered && c.pool.several()
+
+		// If the caller gave up during the first attempt, and the node is healthy, the coordinator is not at fault.
+		if lastErr == nil && interruptedByCaller(ctx, result.err) && !l.unresponsive() {
+			if state.kind == kindBegin && tracker.awaited > 0 {
+				c.spawn(func() { c.rollBackLateBegin(tracker.results, timeout) })
 			}
-			return reply{inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: abandoned{h.cause(), ended(ctx)}}
+			return reply{inDoubt: state.inDoubt}, state.unavailable(op, abandoned{result.cause(), ended(ctx)})
 		}
-		v = s.next()
-		switch v {
+
+		decision = state.next()
+		switch decision {
 		case returnResponse:
-			h.from.noteAdvertised(h.answer.Message)
-			c.reportIndependent(h.from, h.answer.Message)
-			return reply{h.answer, earlier, !s.qiao}, nil
+			result.from.noteAdvertised(result.answer.Message)
+			c.reportIndependent(result.from, result.answer.Message)
+			return reply{Response: result.answer, inDoubt: earlierInDoubt, fromSeata: !state.qiao}, nil
 		case reject:
-			return reply{Response: h.answer, inDoubt: earlier}, fmt.Errorf("%s: the request cannot be sent: %w", op, h.cause())
+			return reply{Response: result.answer, inDoubt: earlierInDoubt}, fmt.Errorf("%s: the request cannot be sent: %w", op, result.cause())
 		case giveUp:
-			return reply{Response: h.answer, inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: h.cause()}
+			return reply{Response: result.answer, inDoubt: state.inDoubt}, state.unavailable(op, result.cause())
 		}
-		if cause == nil || ctx.Err() == nil { // If ctx ended this attempt, the previous error is more informative.
-			cause = h.cause()
+
+		// Prepare the retry.
+		if lastErr == nil || ctx.Err() == nil { // If ctx ended this attempt, the previous error is more informative.
+			lastErr = result.cause()
 		}
-		last = l
+		lastLink = l
 		switch {
-		case s.outcome == leaving:
-			c.pool.markLeaving(h.from)
-		case !errors.Is(h.err, rpc.ErrClosed): // A closed connection needs no backoff, because pick waits for a link.
-			sleep(ctx, max(delay(s.retries)/2, busyDelay(h.answer, s.retries)))
+		case state.outcome == leaving:
+			c.pool.markLeaving(result.from)
+		case !errors.Is(result.err, rpc.ErrClosed): // A closed connection needs no backoff, because pick waits for a link.
+			sleep(ctx, max(delay(state.retries)/2, busyDelay(result.answer, state.retries)))
 		}
 	}
+}
+
+// pickForAttempt waits for a link for the next attempt of a request. lastErr is the error of an earlier attempt, or
+// nil before the first attempt. If a retry is impossible, the returned error includes lastErr.
+func (c *Client) pickForAttempt(ctx context.Context, wanted criteria, lastErr error) (*link, error) {
+	l, err := c.pool.pick(ctx, wanted)
+	if lastErr == nil {
+		return l, err
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w; before that: %w", err, lastErr)
+	}
+	// pick returns an available link even after ctx has ended, but the retries must stop then.
+	if err := ended(ctx); err != nil {
+		return nil, fmt.Errorf("%w; before that: %w", err, lastErr)
+	}
+	return l, nil
+}
+
+// interruptedByCaller reports whether an attempt failed because the caller's context ended. It returns false if the
+// client's own timeout ended ctx.
+func interruptedByCaller(ctx context.Context, attemptErr error) bool {
+	return ctx.Err() != nil && errors.Is(attemptErr, ctx.Err()) && context.Cause(ctx) != errRequestTimeout
+}
+
+// unavailable returns the error with which Client.call gives up on a request in this state.
+func (s retryState) unavailable(op string, cause error) error {
+	return &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: cause}
 }
 
 // busyDelay returns the backoff after an overloaded node has refused a request, or 0 for any other response. The node

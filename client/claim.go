@@ -25,5 +25,8 @@ func (b branches) claim(ctx context.Context, r claim.Request, delivery string) (
 	if errors.Is(err, rm.ErrNotActive) {
 		return false, fmt.Errorf("%w: %w", claim.ErrDecided, err)
 	}
-	return err == nil && result.Lockable, err
+	if err != nil {
+		return false, err
+	}
+	return result.Lockable, nil
 }

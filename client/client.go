@@ -87,10 +87,15 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	c.tm = tm.NewManager(transactions{c}, cfg.TM)
 	c.setTimeouts(cfg)
 	c.startReporter(running)
-	phaseTwo := phasetwo.NewContext(hazard.NewContext(running, &c.hazards.Client), phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
-	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwo, conn, r) }
+	hazardCtx := hazard.NewContext(running, &c.hazards.Client)
+	phaseTwoCtx := phasetwo.NewContext(hazardCtx, phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
+	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwoCtx, conn, r) }
 	claim.Serve(running, branches{c}.claim)
-	branches{c}.AfterClose(preset.Adopt(cfg.safeguards))
+
+	// The process-wide safeguards include this client's safeguards until the client closes.
+	withdrawSafeguards := preset.Adopt(cfg.safeguards)
+	branches{c}.AfterClose(withdrawSafeguards)
+
 	c.spawn(func() { c.watchNodes(running) })
 	c.spawn(func() { c.compareNodes(running) })
 	c.spawn(func() { c.tm.Probe(running) })
@@ -104,9 +109,11 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	if cfg.DoNotWait {
 		return c, nil
 	}
-	waiting, cancel := context.WithTimeoutCause(ctx, cfg.TMTimeout, errRequestTimeout)
+
+	waitCtx, cancel := context.WithTimeoutCause(ctx, cfg.TMTimeout, errRequestTimeout)
 	defer cancel()
-	if _, err := c.pool.pick(waiting, criteria{first: true, oneCoordinator: cfg.safeguards.Has(OneCoordinator)}); err != nil {
+	wanted := criteria{first: true, oneCoordinator: cfg.safeguards.Has(OneCoordinator)}
+	if _, err := c.pool.pick(waitCtx, wanted); err != nil {
 		c.disconnect()
 		if f := cfg.centre; f != nil && f.nodes != nil {
 			f.nodes.reopen()
@@ -132,17 +139,20 @@ const closeGrace = time.Second
 // If ctx ends first, Close rolls back the open transactions, cancels phase two, and returns the context's error within
 // two seconds. A resource that ignores its context may then still be running. Close may be called more than once.
 func (c *Client) Close(ctx context.Context) error {
-	err := c.tm.Shutdown(ctx, ErrClosed)
+	// Every step runs even if an earlier step has failed. Only the first error is returned.
+	shutdownErr := c.tm.Shutdown(ctx, ErrClosed)
 	c.pool.close()
-	if late := c.phaseTwo.drain(ctx); late != nil && err == nil {
-		err = fmt.Errorf("phase-two orders are still running: %w", late)
-	}
+	drainErr := c.phaseTwo.drain(ctx)
 	c.flushHazards(ctx)
-	if late := c.disconnectWithin(ctx); err == nil {
-		err = late
-	}
-	if err != nil {
-		return fmt.Errorf("close client: %w", err)
+	disconnectErr := c.disconnectWithin(ctx)
+
+	switch {
+	case shutdownErr != nil:
+		return fmt.Errorf("close client: %w", shutdownErr)
+	case drainErr != nil:
+		return fmt.Errorf("close client: %w", fmt.Errorf("phase-two orders are still running: %w", drainErr))
+	case disconnectErr != nil:
+		return fmt.Errorf("close client: %w", disconnectErr)
 	}
 	return nil
 }
@@ -184,8 +194,9 @@ func (c *Client) disconnect() {
 func (c *Client) spawn(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.closing {
-		c.running.Go(fn)
+	if c.closing {
+		return false
 	}
-	return !c.closing
+	c.running.Go(fn)
+	return true
 }

@@ -122,7 +122,9 @@ const (
 
 // withDefaults validates cfg, and returns a copy in which unset fields have their defaults.
 func (cfg Config) withDefaults() (Config, error) {
-	if (len(cfg.Addresses) == 0) == (cfg.Resolver == nil) {
+	hasAddresses := len(cfg.Addresses) > 0
+	hasResolver := cfg.Resolver != nil
+	if hasAddresses == hasResolver {
 		return cfg, errors.New("give either Addresses or a Resolver: they say where the coordinator is")
 	}
 	if cfg.Resolver == nil {
@@ -152,24 +154,27 @@ func (cfg Config) withDefaults() (Config, error) {
 	if err != nil {
 		return cfg, err
 	}
-	for _, d := range []struct {
-		name  string
-		value *time.Duration
-		zero  time.Duration
+
+	durations := []struct {
+		name         string
+		value        *time.Duration
+		defaultValue time.Duration
 	}{
 		{"TMTimeout", &cfg.TMTimeout, defaultTMTimeout},
 		{"RMTimeout", &cfg.RMTimeout, defaultRMTimeout},
 		{"ResolveEvery", &cfg.ResolveEvery, 30 * time.Second},
 		{"ConnectTimeout", &cfg.ConnectTimeout, 5 * time.Second},
 		{"OrderTimeout", &cfg.OrderTimeout, 60 * time.Second},
-	} {
+	}
+	for _, d := range durations {
 		if *d.value < 0 {
 			return cfg, fmt.Errorf("%s is %v: must not be negative", d.name, *d.value)
 		}
 		if *d.value == 0 {
-			*d.value = d.zero
+			*d.value = d.defaultValue
 		}
 	}
+
 	if cfg.OrderConcurrency < 0 {
 		return cfg, fmt.Errorf("OrderConcurrency is %d: must not be negative", cfg.OrderConcurrency)
 	}

@@ -50,13 +50,14 @@ func (c *Client) announce(id string, hazards []ext.Hazard) {
 	links := slices.Clone(c.pool.links)
 	c.pool.mu.Unlock()
 	for _, l := range links {
-		if l.qiao() {
-			c.spawn(func() {
-				ctx, cancel := context.WithTimeout(context.Background(), c.cfg.ConnectTimeout)
-				defer cancel()
-				// If this fails, the next connection sends the same information.
-				_ = c.registerResources(ctx, l, []string{id})
-			})
+		if !l.qiao() {
+			continue
 		}
+		c.spawn(func() {
+			ctx, cancel := context.WithTimeout(context.Background(), c.cfg.ConnectTimeout)
+			defer cancel()
+			// If this fails, the next connection sends the same information.
+			_ = c.registerResources(ctx, l, []string{id})
+		})
 	}
 }

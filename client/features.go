@@ -35,18 +35,26 @@ func (b branches) SharesLocks(ctx context.Context) bool {
 // returns an error only if there is neither a response nor a cached result.
 func (b branches) supports(ctx context.Context, cache *atomic.Pointer[feature], name string, op ext.Op, needs ext.Capabilities) (bool, error) {
 	last := cache.Load()
-	if last != nil && (time.Since(last.at) < featureTTL || last.refreshing.Swap(true)) {
-		return last.supported, nil
+	if last != nil {
+		isFresh := time.Since(last.at) < featureTTL
+		// Only the first caller that finds an expired entry renews it. For the other callers, Swap returns true.
+		if isFresh || last.refreshing.Swap(true) {
+			return last.supported, nil
+		}
 	}
+
 	answer, _, err := b.queryConfirmed(ctx, name, request{
 		message: &protocol.GlobalLockQuery{Type: protocol.TypeAT}, needs: needs, head: op.Confirm(nil),
 	})
-	supported := err == nil
+	var supported bool
 	switch {
-	case supported, errors.Is(err, errors.ErrUnsupported):
-	case last != nil:
+	case err == nil:
+		supported = true
+	case errors.Is(err, errors.ErrUnsupported):
+		supported = false
+	case last != nil: // The request failed, so keep the cached result.
 		supported = last.supported
-	case answer.Message == nil:
+	case answer.Message == nil: // No node has responded.
 		return false, err
 	}
 	cache.Store(&feature{supported: supported, at: time.Now()})

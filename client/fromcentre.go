@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -39,7 +40,8 @@ func FromCentre(ctx context.Context, source centre.Source, cfg Config) (Config, 
 	f := &centreConfig{given: cfg, log: cfg.Logger}
 	registry, clustered := cfg.Resolver.(naming.Clustered)
 	source = centre.Asking(source, f.keys)
-	if clustered || cfg.Resolver == nil && len(cfg.Addresses) == 0 {
+	nodesUnspecified := cfg.Resolver == nil && len(cfg.Addresses) == 0
+	if clustered || nodesUnspecified {
 		f.nodes = &groupNodes{source: source, group: cfg.Group, registry: registry, changed: make(chan struct{})}
 	}
 	f.follower = centre.Follower{
@@ -115,7 +117,7 @@ func (m millis) String() string { return m.at.String() }
 func (m millis) set(text string) error {
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n <= 0 {
-		return fmt.Errorf("%q is no number of milliseconds from 1 to %d", text, int64(1)<<31-1)
+		return fmt.Errorf("%q is no number of milliseconds from 1 to %d", text, math.MaxInt32)
 	}
 	*m.at = time.Duration(n) * time.Millisecond
 	return nil
@@ -134,10 +136,12 @@ func (f *centreConfig) apply(settings map[string]string) error {
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		for _, field := range centreFields {
-			if at := field.text(&next); centre.Plain(field.key) == centre.Plain(key) && !field.text(&f.given).isSet() {
-				if err := at.set(settings[key]); err != nil {
-					errs = append(errs, fmt.Errorf("%s: %w", key, err))
-				}
+			matches := centre.Plain(field.key) == centre.Plain(key)
+			if !matches || field.text(&f.given).isSet() { // A value that the program has set takes precedence.
+				continue
+			}
+			if err := field.text(&next).set(settings[key]); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", key, err))
 			}
 		}
 	}

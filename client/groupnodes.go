@@ -73,10 +73,14 @@ func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 // open returns a resolver for a cluster of the registry, and a function that closes it.
 func (g *groupNodes) open(cluster string) (resolver naming.Resolver, shut func() error, err error) {
 	resolver, err = g.registry.OfCluster(cluster)
-	if closer, ok := resolver.(io.Closer); ok && err == nil {
+	closeNothing := func() error { return nil }
+	if err != nil {
+		return resolver, closeNothing, err
+	}
+	if closer, ok := resolver.(io.Closer); ok {
 		return resolver, closer.Close, nil
 	}
-	return resolver, func() error { return nil }, err
+	return resolver, closeNothing, nil
 }
 
 // closeResolver closes the cluster's resolver. The caller holds mu.

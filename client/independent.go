@@ -40,12 +40,13 @@ func (c *Client) compareNodes(ctx context.Context) {
 		links, allTried, changed := c.pool.comparable()
 		var again <-chan time.Time
 		switch {
-		case slices.Equal(links, agreed):
+		case slices.Equal(links, agreed): // These nodes have already been compared.
 		case c.compare(ctx, links):
 			agreed = links
 			attempts = 0
 		default:
-			agreed, again = nil, time.After(delay(attempts))
+			agreed = nil
+			again = time.After(delay(attempts))
 			attempts++
 		}
 		if allTried {
@@ -96,11 +97,16 @@ func identifyAll(ctx context.Context, links []*link) identities {
 	for _, l := range links {
 		asking.Go(func() {
 			answer, err := l.conn.Call(ctx, &protocol.GlobalLockQuery{Type: protocol.TypeAT}, ext.Identify{}.Head())
-			if identity := ext.ParseIdentified(answer.Head); err == nil && identity.Names != "" {
-				mu.Lock()
-				defer mu.Unlock()
-				all[l] = identity
+			if err != nil {
+				return
 			}
+			identity := ext.ParseIdentified(answer.Head)
+			if identity.Names == "" {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			all[l] = identity
 		})
 	}
 	asking.Wait()
@@ -151,7 +157,9 @@ func (p *pool) comparable() (links []*link, allTried bool, changed <-chan struct
 	allTried = len(p.links) > 0
 	for address := range p.listed {
 		connected := slices.ContainsFunc(p.links, func(l *link) bool { return l.address == address })
-		allTried = allTried && (connected || p.lastErrors[address] != nil)
+		if !connected && p.lastErrors[address] == nil {
+			allTried = false
+		}
 	}
 	return links, allTried, p.changed
 }
@@ -164,8 +172,11 @@ func (p *pool) recordComparison(answers identities) (found [][2]string) {
 	for l := range answers {
 		l.uncompared = false
 		l.independent = slices.DeleteFunc(l.independent, func(other *link) bool {
-			_, answered := answers[other]
-			return !other.alive() || answered && !answers.differ(l, other)
+			if !other.alive() {
+				return true
+			}
+			_, responded := answers[other]
+			return responded && !answers.differ(l, other)
 		})
 		for other := range answers {
 			if !answers.differ(l, other) || slices.Contains(l.independent, other) {
@@ -213,7 +224,8 @@ func (p *pool) settle() {
 func (p *pool) rivalOf(l *link) *link {
 	for _, other := range l.independent {
 		bothListed := p.listed[l.address] && p.listed[other.address]
-		if bothListed && other.alive() && !other.leaving && p.listedSince[other.address] <= p.listedSince[l.address] {
+		listedLater := p.listedSince[other.address] > p.listedSince[l.address]
+		if bothListed && !listedLater && other.alive() && !other.leaving {
 			return other
 		}
 	}

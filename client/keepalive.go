@@ -69,7 +69,8 @@ func (c *Client) keepAlive(ctx context.Context) {
 		if len(c.leases.due()) == 0 {
 			continue
 		}
-		if c.pool.find(func(l *link) bool { return !l.unresponsive() }) == nil {
+		anyResponsive := c.pool.find(func(l *link) bool { return !l.unresponsive() }) != nil
+		if !anyResponsive {
 			for _, l := range c.pool.qiaoLinks() { // Waiting for readIdle would let the leases expire.
 				l.conn.Close(errUnresponsive)
 			}

@@ -136,7 +136,7 @@ var registry = certs.Other{
 // withRemedy adds advice about TLS settings to an error of a registry, if TLS or its absence may be the cause. The
 // client libraries of registries often report only that the connection ended.
 func withRemedy(err error) error {
-	if explained := new(certs.Error); errors.As(err, &explained) {
+	if _, explained := errors.AsType[*certs.Error](err); explained {
 		return err
 	}
 	if remedy := registry.Remedy(err); remedy != "" {
@@ -297,14 +297,18 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 // registerResources registers the given resources with the node. With an empty list, it registers only the resource
 // manager itself.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
-	hello := ext.Hello{Capabilities: ext.Extended | ext.Client.If(l.can.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)}
-	if l.qiao() && !c.describeDatabases(&hello, ids) && len(ids) > 1 {
-		// The descriptions do not fit. Registrations are cumulative, so send two smaller ones.
-		half := len(ids) / 2
-		if err := c.registerResources(ctx, l, ids[:half]); err != nil {
-			return err
+	capabilities := ext.Extended | ext.Client.If(l.can.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)
+	hello := ext.Hello{Capabilities: capabilities}
+	if l.qiao() {
+		fits := c.describeDatabases(&hello, ids)
+		if !fits && len(ids) > 1 {
+			// Registrations are cumulative, so send two smaller ones.
+			half := len(ids) / 2
+			if err := c.registerResources(ctx, l, ids[:half]); err != nil {
+				return err
+			}
+			return c.registerResources(ctx, l, ids[half:])
 		}
-		return c.registerResources(ctx, l, ids[half:])
 	}
 	if l.can.Has(ext.Listed) {
 		hello.Preset = c.cfg.presetName()

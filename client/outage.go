@@ -38,7 +38,10 @@ func (c *Client) Connected() bool {
 // apply only to such requests, because a transaction that has begun must be able to finish. ctx is checked too, since
 // some requests of a transaction have no XID.
 func (r request) isNewWork(ctx context.Context) bool {
-	return kindOf(r.message) == kindBegin || r.xid == "" && xid.FromContext(ctx) == ""
+	if kindOf(r.message) == kindBegin {
+		return true
+	}
+	return r.xid == "" && xid.FromContext(ctx) == ""
 }
 
 // outageLimitReached returns a channel that fires when the current outage has lasted for limit. It returns nil if there
@@ -58,7 +61,7 @@ func (p *pool) checkOutage(c criteria) error {
 		return nil
 	}
 	lasted := time.Since(p.lastDisconnect)
-	if lasted >= c.maxOutage || c.singleAttempt && p.allFailed() {
+	if lasted >= c.maxOutage || (c.singleAttempt && p.allFailed()) {
 		return p.withNodeErrors(fmt.Errorf("%w for %v", errOutage, lasted.Round(time.Second)))
 	}
 	return nil

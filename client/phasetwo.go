@@ -78,8 +78,10 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		d.refuse(conn, r, resource)
 		return
 	}
+
 	d.queues[resource] = l
-	if !l.add(&task{key: key, conn: conn, request: r, slowRetry: d.slow[key]}) {
+	queued := l.add(&task{key: key, conn: conn, request: r, slowRetry: d.slow[key]})
+	if !queued {
 		if !l.full {
 			d.log.Warn("too many phase-two orders for a resource; some are dropped and will be repeated", "resource", protocol.HideCredentials(resource))
 		}
@@ -194,17 +196,21 @@ func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message pro
 	timer := time.AfterFunc(slowAfter, func() { d.makeRoom(ctx, l, o) })
 	answer := d.execute(call, message, o.key)
 	slow := !timer.Stop()
+	isBranchTask := o.key != (taskKey{})
+	slowAndFailed := slow && isBranchTask && refusalIn(rpc.Response{Message: answer}) != nil
+
 	d.mu.Lock()
-	d.slow.set(o.key, slow && o.key != (taskKey{}) && refusalIn(rpc.Response{Message: answer}) != nil)
+	d.slow.set(o.key, slowAndFailed)
 	l.finish(o)
 	d.schedule(ctx, l)
 	conn := o.conn
 	request := o.request
 	d.mu.Unlock()
+
 	if answer == nil || request.OneWay {
 		return
 	}
-	if branch, ok := branchOf(message); ok && o.key != (taskKey{}) {
+	if branch, ok := branchOf(message); ok && isBranchTask {
 		// If the resource has been closed, withdraw it before responding, so that the retry goes to another process.
 		d.resources.Left(branch, func() { d.withdraw(conn, branch.ResourceID) })
 	}
@@ -216,8 +222,13 @@ func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message pro
 
 // execute passes a request to its resource. A commit or rollback runs in a span of the branch's trace.
 func (d *dispatcher) execute(ctx context.Context, message protocol.Message, branch taskKey) protocol.Message {
-	name := map[protocol.TypeCode]string{protocol.TypeBranchCommit: "qiao branch commit", protocol.TypeBranchRollback: "qiao branch rollback"}[branch.kind]
-	if name == "" {
+	var name string
+	switch branch.kind {
+	case protocol.TypeBranchCommit:
+		name = "qiao branch commit"
+	case protocol.TypeBranchRollback:
+		name = "qiao branch rollback"
+	default:
 		return d.resources.Handle(ctx, message)
 	}
 	resource, _, _ := subjectOf(message)

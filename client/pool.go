@@ -61,8 +61,11 @@ func (l *link) noteAdvertised(response protocol.Message) {
 
 // isKnownAs reports whether address, which comes from an XID, refers to the link's node.
 func (l *link) isKnownAs(address string) bool {
+	if address == l.address || address == l.resolved {
+		return true
+	}
 	advertised := l.advertised.Load()
-	return address == l.address || address == l.resolved || advertised != nil && address == *advertised
+	return advertised != nil && address == *advertised
 }
 
 func (l *link) alive() bool {
@@ -168,7 +171,11 @@ func (p *pool) setListed(addresses []string) (fresh, gone []string) {
 func (p *pool) shouldConnect(address string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.listed[address] || !slices.ContainsFunc(p.links, func(l *link) bool { return p.listed[l.address] }) {
+	if p.listed[address] {
+		return true
+	}
+	listedNodeConnected := slices.ContainsFunc(p.links, func(l *link) bool { return p.listed[l.address] })
+	if !listedNodeConnected {
 		return true
 	}
 	delete(p.managed, address)
@@ -217,7 +224,7 @@ func (p *pool) remove(l *link, err error) {
 
 // failed records why the connection to address failed, and reports whether the error differs from the previous error.
 // Callers use that to avoid logging the same error repeatedly. A nil err clears the record.
-func (p *pool) failed(address string, err error) bool {
+func (p *pool) failed(address string, err error) (isNew bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
@@ -292,9 +299,13 @@ type criteria struct {
 // commit, every begin would go to the same node.
 func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
 	l, changed, err := p.tryPick(c)
-	if l != nil || err != nil {
-		return l, err
+	if err != nil {
+		return nil, err
 	}
+	if l != nil {
+		return l, nil
+	}
+
 	p.addWaiter(1)
 	defer p.addWaiter(-1)
 	for {
@@ -305,8 +316,11 @@ func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
 			return nil, fmt.Errorf("%w; %w", ended(ctx), p.connectErrors())
 		}
 		l, changed, err = p.tryPick(c)
-		if l != nil || err != nil {
-			return l, err
+		if err != nil {
+			return nil, err
+		}
+		if l != nil {
+			return l, nil
 		}
 	}
 }
@@ -348,15 +362,17 @@ func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err er
 		return nil, nil, ErrClosed
 	}
 	if c.oneCoordinator && !p.settled && len(p.links) > 0 {
-		return nil, p.changed, nil
+		return nil, p.changed, nil // Wait for the first comparison of the nodes.
 	}
+
 	best := -1
-	start := rand.IntN(max(len(p.links), 1))
+	start := rand.IntN(max(len(p.links), 1)) // The random start breaks ties.
 	for i := range p.links {
 		l := p.links[(start+i)%len(p.links)]
-		if !l.alive() || c.fits != nil && !c.fits(l) {
+		if !l.alive() || (c.fits != nil && !c.fits(l)) {
 			continue
 		}
+		// The rank is doubled, so that the penalty for an uncompared node only decides between otherwise equal links.
 		rank := 2*p.rank(l, c) + 1
 		if c.oneCoordinator {
 			switch rival := p.rivalOf(l); {
@@ -402,25 +418,42 @@ func isRefusal(err error) bool {
 // held.
 func (p *pool) rank(l *link, c criteria) int {
 	if c.prefer != nil && c.prefer(l) {
-		c.prefer = nil
-		return 4 + p.rank(l, c)
+		return preferredBonus + p.baseRank(l, c)
 	}
+	return p.baseRank(l, c)
+}
+
+// These are the ranks of links, from worst to best.
+const (
+	rankLastResort = iota // the link is unresponsive, or is criteria.avoid
+	rankUnlisted          // the node is still connected, but no longer listed
+	rankListed            // the node is listed
+	rankRequested         // the node is at criteria.address
+	// preferredBonus is added for a link that criteria.prefer selects, so that it ranks above all other links.
+	preferredBonus
+)
+
+// baseRank is like rank, but ignores c.prefer. The mutex must be held.
+func (p *pool) baseRank(l *link, c criteria) int {
 	switch {
 	case l == c.avoid, l.unresponsive():
-		return 0
+		return rankLastResort
 	case c.address != "" && (c.address == l.address || c.address == l.resolved):
-		return 3
+		return rankRequested
 	case p.listed[l.address]:
-		return 2
+		return rankListed
 	}
-	return 1
+	return rankUnlisted
 }
 
 // hasAlternative reports whether a request can fail over from l to another node. changed is closed when the result may
 // have changed.
 func (p *pool) hasAlternative(l *link) (ok bool, changed <-chan struct{}) {
-	other, changed, _ := p.tryPick(criteria{fits: func(o *link) bool { return o != l && o.qiao() && !o.leaving && !o.unresponsive() }})
-	return other != nil, changed
+	isAlternative := func(other *link) bool {
+		return other != l && other.qiao() && !other.leaving && !other.unresponsive()
+	}
+	alternative, changed, _ := p.tryPick(criteria{fits: isAlternative})
+	return alternative != nil, changed
 }
 
 // several reports whether more than one node is connected.

@@ -105,9 +105,15 @@ func (cfg Config) withPreset() (Config, error) {
 		s &^= FinishedCalls
 	}
 	cfg.safeguards = s
-	cfg.TM.Checked = cfg.TM.Checked || s.Has(CheckedCommits)
-	cfg.TM.RollbackOnFailedCall = cfg.TM.RollbackOnFailedCall || s.Has(FinishedCalls)
-	cfg.TM.RollbackIfGone = cfg.TM.RollbackIfGone || s.Has(LiveInitiators)
+	if s.Has(CheckedCommits) {
+		cfg.TM.Checked = true
+	}
+	if s.Has(FinishedCalls) {
+		cfg.TM.RollbackOnFailedCall = true
+	}
+	if s.Has(LiveInitiators) {
+		cfg.TM.RollbackIfGone = true
+	}
 	return cfg, nil
 }
 

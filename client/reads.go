@@ -27,10 +27,15 @@ func (b branches) CheckRead(ctx context.Context, x, resourceID, lockKey string, 
 		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: lockKey, ApplicationData: string(data)},
 		xid:     x, needs: ext.CanTrackReads, head: head,
 	})
-	if err == nil && !result.Lockable {
-		err = lockConflict(answer.Response, result.TxResult)
+	decided := ext.ParseDecided(answer.Head)
+	checked := ext.ParseReadChecked(answer.Head)
+	if err != nil {
+		return decided, checked, err
 	}
-	return ext.ParseDecided(answer.Head), ext.ParseReadChecked(answer.Head), err
+	if !result.Lockable {
+		return decided, checked, lockConflict(answer.Response, result.TxResult)
+	}
+	return decided, checked, nil
 }
 
 // CheckWrites asks the coordinator whether a branch overwrites a value that has changed since its transaction read it
@@ -41,8 +46,11 @@ func (b branches) CheckWrites(ctx context.Context, x, resourceID string, writes 
 		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, ApplicationData: string(data)},
 		xid:     x, needs: ext.CanTrackReads, head: writes.Head(),
 	})
-	if err != nil || result.Lockable {
+	if err != nil {
 		return nil, err
+	}
+	if result.Lockable {
+		return nil, nil
 	}
 	return new(ext.ParseStaleWrite(answer.Head)), nil
 }

@@ -22,7 +22,10 @@ const maxReservationWait = 25 * time.Second
 // Package datasource calls Reservations before it spends a query on finding the keys to reserve.
 func (b branches) Reservations() (supported, bypassed bool) {
 	l, _, _ := b.c.pool.tryPick(criteria{fits: func(l *link) bool { return l.can.Has(ext.CanReserve) }})
-	return l != nil, l != nil && l.can.Has(ext.ReserveFirst)
+	if l == nil {
+		return false, false
+	}
+	return true, l.can.Has(ext.ReserveFirst)
 }
 
 // ReserveLocks implements rm.LockReserver.
@@ -50,15 +53,21 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 		if r.Waited != nil && ext.ParseTurn(answer.Head).Waited {
 			*r.Waited = true
 		}
-		if err != nil || result.Lockable {
+		if err != nil {
 			return err
 		}
+		if result.Lockable {
+			return nil
+		}
+
 		// If this node forwards to an older leader, that leader treats the request as a lock query and names no row.
 		// Name the requested rows instead.
 		result.Message = cmp.Or(ext.ParseConflict(answer.Head).Message, rowsText(r.ResourceID, r.LockKey))
 		conflict := lockConflict(answer.Response, result.TxResult)
 		left -= question.keptFor
-		if left == 0 || conflict.FailFast || time.Since(asked) < question.keptFor-time.Second {
+		// Ask again only if the node has held the request for about the whole time. An earlier refusal is final.
+		refusedEarly := time.Since(asked) < question.keptFor-time.Second
+		if left == 0 || conflict.FailFast || refusedEarly {
 			return conflict
 		}
 	}
@@ -68,7 +77,8 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 // reservation to release.
 func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 	message := &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.ResourceID}
-	l, _, _ := b.c.pool.tryPick(request{message: message, xid: r.XID, needs: ext.CanReserve}.choose(nil, retryAny))
+	req := request{message: message, xid: r.XID, needs: ext.CanReserve}
+	l, _, _ := b.c.pool.tryPick(req.choose(nil, retryAny))
 	if l != nil && l.can.Has(ext.CanReserve) {
 		head := ext.Release{Scope: protocol.ReleaseHolder, Holder: r.Holder}.Head()
 		l.conn.Ask(message, head, b.c.timeouts.Load().rm, func(rpc.Response, error) {})
@@ -79,13 +89,19 @@ func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 // coordinator was not unavailable in that case, so nameLock returns a lock conflict that names the rows. Other errors
 // are returned unchanged.
 func (b branches) nameLock(ctx context.Context, r request, err error) error {
+	if ctx.Err() == nil || r.wait.N == 0 {
+		return err
+	}
+	// If the error is safe to retry, no node was holding the request.
 	var unavailable *rm.Unavailable
-	if ctx.Err() == nil || r.wait.N == 0 || !errors.As(err, &unavailable) || unavailable.SafeToRetry {
+	if !errors.As(err, &unavailable) || unavailable.SafeToRetry {
 		return err
 	}
-	if l, _, _ := b.c.pool.tryPick(r.choose(nil, retryAny)); l == nil || !l.qiao() || l.unresponsive() {
+	l, _, _ := b.c.pool.tryPick(r.choose(nil, retryAny))
+	if l == nil || !l.qiao() || l.unresponsive() {
 		return err
 	}
+
 	waitEnded := func(resource, lockKey string) error {
 		return fmt.Errorf("%s: %w: %w", unavailable.Op, &rm.LockConflict{Message: "was waiting for " + rowsText(resource, lockKey)}, ended(ctx))
 	}

@@ -76,18 +76,24 @@ const (
 	unsendable
 )
 
+// outcomeOf classifies the response or the transport error of an attempt.
 func outcomeOf(answer rpc.Response, err error) outcome {
-	is := func(cause error) bool { return errors.Is(err, cause) }
-	transient := []error{rpc.ErrClosed, rpc.ErrOverloaded, rpc.ErrTimeout, context.Canceled, context.DeadlineExceeded}
-	result, ok := protocol.ResultOf(answer.Message)
-	why, failure := result.Exception, ext.ParseFailure(answer.Head)
-	switch {
-	case err != nil && !slices.ContainsFunc(transient, is):
-		return unsendable
-	case err != nil && rpc.SafeToRetry(err):
-		return unsent
-	case err != nil:
+	if err != nil {
+		transient := []error{rpc.ErrClosed, rpc.ErrOverloaded, rpc.ErrTimeout, context.Canceled, context.DeadlineExceeded}
+		isTransient := slices.ContainsFunc(transient, func(cause error) bool { return errors.Is(err, cause) })
+		switch {
+		case !isTransient:
+			return unsendable
+		case rpc.SafeToRetry(err):
+			return unsent
+		}
 		return unanswered
+	}
+
+	result, ok := protocol.ResultOf(answer.Message)
+	why := result.Exception
+	failure := ext.ParseFailure(answer.Head)
+	switch {
 	case failure.Leaving:
 		return leaving
 	case !ok, result.Code == protocol.ResultSuccess:
@@ -110,9 +116,10 @@ func outcomeOf(answer rpc.Response, err error) outcome {
 type retryState struct {
 	kind    requestKind
 	outcome outcome
-	// key is true if the request has an idempotency key, which only Qiao's nodes recognize. qiao is true if the latest
-	// result came from a Qiao node.
-	key, qiao bool
+	// hasKey is true if the request has an idempotency key, which only Qiao's nodes recognize.
+	key bool
+	// fromQiao is true if the latest result came from a Qiao node.
+	qiao bool
 	// inDoubt is true if this attempt or an earlier attempt may have been executed.
 	inDoubt bool
 	// retries counts the earlier attempts.
@@ -146,20 +153,44 @@ func (e outcome) leavesDoubt() bool { return e == refused || e == unconfirmed ||
 //   - A commit, while the node or its store is unavailable, because the transaction has already done all its work.
 //   - A request that has an idempotency key and may have been executed, because the next response settles its outcome.
 func (s retryState) next() retryDecision {
+	// A Qiao node recognizes the idempotency key, so its response to a retry shows whether the request was executed.
 	resolvable := s.inDoubt && s.key && s.qiao
 	mayRetry := resolvable || s.retries < maxRetries
-	retryRefusal := mayRetry && (s.kind == kindCommit || s.kind == kindRollback || s.kind == kindBegin && s.several)
-	switch e := s.outcome; {
-	case e == answered, e == refused && !retryRefusal, e == notHere && !mayRetry && s.kind != kindCommit:
+	// A refusal is retried only for a commit, a rollback, or a begin that another node may accept.
+	isDecision := s.kind == kindCommit || s.kind == kindRollback
+	beginElsewhere := s.kind == kindBegin && s.several
+	retryRefusal := mayRetry && (isDecision || beginElsewhere)
+
+	// Decide whether to stop.
+	switch s.outcome {
+	case answered:
 		return returnResponse
-	case e == unsendable:
+	case refused:
+		if !retryRefusal {
+			return returnResponse
+		}
+	case notHere:
+		if !mayRetry && s.kind != kindCommit {
+			return returnResponse
+		}
+	case unsendable:
 		return reject
-	case (e == unwritten || e == unconfirmed) && !retryRefusal && !resolvable && s.kind != kindCommit,
-		e == unanswered && s.kind == kindRegister && !resolvable:
-		return giveUp
-	case s.inDoubt && s.key && s.kind == kindRegister:
-		return retryOnlyQiao
-	case s.inDoubt && s.key:
+	case unwritten, unconfirmed:
+		if !retryRefusal && !resolvable && s.kind != kindCommit {
+			return giveUp
+		}
+	case unanswered:
+		if s.kind == kindRegister && !resolvable {
+			return giveUp
+		}
+	case leaving, unsent: // These outcomes are always retried.
+	}
+
+	// Decide which nodes may get the retry. Only a Qiao node can recognize it as a duplicate.
+	if s.inDoubt && s.key {
+		if s.kind == kindRegister {
+			return retryOnlyQiao
+		}
 		return retryPreferQiao
 	}
 	return retryAny

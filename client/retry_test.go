@@ -123,7 +123,8 @@ type unsure struct {
 
 func (s *unsure) Submit(b *storage.Batch, done func(error)) error {
 	return s.Store.Submit(b, func(err error) {
-		if err == nil && len(b.Add) > 0 && s.failed.CompareAndSwap(false, true) {
+		wroteBranch := err == nil && len(b.Add) > 0
+		if wroteBranch && s.failed.CompareAndSwap(false, true) {
 			err = errors.New("the answer of the database was lost")
 		}
 		done(err)

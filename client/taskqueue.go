@@ -89,7 +89,10 @@ func (q *taskQueue) idle() bool { return q.running.total == 0 && q.parked == 0 &
 
 // add queues a task, or returns false if the queue is full. Slow retries may fill only half of the queue.
 func (q *taskQueue) add(t *task) bool {
-	if q.length() >= maxQueuedTasks || t.slowRetry && len(q.slowRetries) >= maxQueuedTasks/2 {
+	if q.length() >= maxQueuedTasks {
+		return false
+	}
+	if t.slowRetry && len(q.slowRetries) >= maxQueuedTasks/2 {
 		return false
 	}
 	q.arrived++
@@ -119,7 +122,10 @@ func (q *taskQueue) start() *task {
 	} else {
 		*from = (*from)[1:]
 	}
-	q.full = q.full && q.length() > maxQueuedTasks/4
+	if q.length() <= maxQueuedTasks/4 {
+		q.full = false
+	}
+
 	q.running.total++
 	if t.slowRetry {
 		q.running.slowRetries++

@@ -41,7 +41,9 @@ func (c *throttle) rejects(now time.Time) (refusal rpc.Response, ok bool) {
 	if c.refused < minRefusals || now.Sub(c.refusedAt) > throttleReset {
 		return c.refusal, false
 	}
-	return c.refusal, rand.Float64()*c.requested > 2*c.accepted+minRefusals
+	// Reject at random, so that the number of recent requests that reach the node stays close to quota.
+	quota := 2*c.accepted + minRefusals
+	return c.refusal, rand.Float64()*c.requested > quota
 }
 
 // record counts the node's response to a begin.
@@ -58,10 +60,12 @@ func (c *throttle) record(answer rpc.Response, now time.Time) {
 	}
 }
 
+// decay reduces the counters by the time that has passed since the last call. The caller holds mu.
 func (c *throttle) decay(now time.Time) {
-	left := math.Exp(-now.Sub(c.decayedAt).Seconds() / throttleWindow.Seconds())
-	c.requested = c.requested * left
-	c.accepted = c.accepted * left
-	c.refused = c.refused * left
+	elapsed := now.Sub(c.decayedAt)
+	factor := math.Exp(-elapsed.Seconds() / throttleWindow.Seconds())
+	c.requested *= factor
+	c.accepted *= factor
+	c.refused *= factor
 	c.decayedAt = now
 }

@@ -65,14 +65,20 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 	answer, status, err := t.decide(ctx, "commit", request{
 		message: &protocol.GlobalCommit{Global: protocol.Global{XID: x}}, xid: x, head: check.Commit.Head(),
 	}, t.c.timeouts.Load().tm)
-	if err != nil || status != protocol.StatusUnKnown {
+	if err != nil {
 		return status, err
 	}
+	if status != protocol.StatusUnKnown { // A status query has already shown the decision.
+		return status, nil
+	}
+
 	result, err := expect[*protocol.GlobalCommitResult](answer.Message, "commit", tm.ErrRefused)
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
-	check.Answered, check.Verdict = true, ext.ParseVerdict(answer.Head)
+	check.Answered = true
+	check.Verdict = ext.ParseVerdict(answer.Head)
+
 	outcome, fromQiao := trueOutcome(answer.Head, result.Status)
 	status = outcome.Status
 	if result.Status == protocol.StatusTimeoutRollbacking && !fromQiao {
@@ -81,7 +87,8 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 			return status, err
 		}
 	}
-	if status == protocol.StatusFinished && (answer.inDoubt || !outcome.NeverCommitted) {
+	mayHaveCommitted := answer.inDoubt || !outcome.NeverCommitted
+	if status == protocol.StatusFinished && mayHaveCommitted {
 		return status, fmt.Errorf("commit: %w: it may have been committed, and forgotten since", tm.ErrNotFound)
 	}
 	return status, nil
@@ -120,9 +127,13 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 		message: &protocol.GlobalRollback{Global: protocol.Global{XID: x}}, xid: x,
 		head: ext.Rollback{Late: tm.TookTooLong(ctx), Cause: txlabel.Cause.From(ctx)}.Head(),
 	}, most)
-	if err != nil || status != protocol.StatusUnKnown {
+	if err != nil {
 		return status, nil, err
 	}
+	if status != protocol.StatusUnKnown { // A status query has already shown the decision.
+		return status, nil, nil
+	}
+
 	result, err := expect[*protocol.GlobalRollbackResult](answer.Message, "rollback", tm.ErrRefused)
 	if err != nil {
 		return protocol.StatusUnKnown, nil, err
@@ -143,28 +154,41 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 func (t transactions) decide(caller context.Context, op string, r request, most time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
 	ctx := withRequestTimeout(caller, t.c.timeouts.Load().tm)
 	defer ctx.release()
-	for doubt := false; ; {
+	inDoubt := false // inDoubt is true once any attempt may have been executed.
+	for {
 		left := ctx.timeLeft()
-		patience := min(left-left/statusTime, most)
+		wait := min(left-left/statusTime, most)
 		began := time.Now()
-		answer, err := t.callWithin(ctx, patience, op, r)
-		silent := time.Since(began) >= patience
-		answer.inDoubt = answer.inDoubt || doubt
-		lost, ok := errors.AsType[*protocol.Unavailable](err)
-		if !ok {
+		answer, err := t.callWithin(ctx, wait, op, r)
+		timedOut := time.Since(began) >= wait
+		answer.inDoubt = answer.inDoubt || inDoubt
+		unavailable, ok := errors.AsType[*protocol.Unavailable](err)
+		if !ok { // The coordinator has responded, or the request cannot be sent at all.
 			return answer, protocol.StatusUnKnown, err
 		}
-		doubt = doubt || !lost.SafeToRetry
-		lost.SafeToRetry = !doubt
-		if ctx.Err() != nil || !silent && !doubt {
+
+		inDoubt = inDoubt || !unavailable.SafeToRetry
+		unavailable.SafeToRetry = !inDoubt // This updates err, which must account for the earlier attempts too.
+		worthAsking := timedOut || inDoubt
+		if ctx.Err() != nil || !worthAsking {
 			return answer, protocol.StatusUnKnown, err
 		}
-		// Java's coordinator forgets a transaction when it ends, and then reports Finished. A transaction that was
-		// never committed must then have been rolled back, so a rollback accepts that status.
-		switch status, failed := t.Status(ctx, r.xid); {
-		case failed == nil && (isDecided(status) || status == protocol.StatusFinished && kindOf(r.message) == kindRollback):
-			return answer, status, nil
-		case !silent || ctx.timeLeft() < minAttemptTimeout, failed == nil && status != protocol.StatusBegin:
+
+		status, statusErr := t.Status(ctx, r.xid)
+		if statusErr == nil {
+			// Java's coordinator forgets a transaction when it ends, and then reports Finished. A transaction that was
+			// never committed must then have been rolled back, so a rollback accepts that status.
+			rolledBack := status == protocol.StatusFinished && kindOf(r.message) == kindRollback
+			if isDecided(status) || rolledBack {
+				return answer, status, nil
+			}
+			if status != protocol.StatusBegin {
+				return answer, protocol.StatusUnKnown, err
+			}
+		}
+
+		// The transaction may still be open. Send the request again if it has timed out, and enough time is left.
+		if !timedOut || ctx.timeLeft() < minAttemptTimeout {
 			return answer, protocol.StatusUnKnown, err
 		}
 	}
@@ -210,9 +234,12 @@ func (t transactions) call(ctx context.Context, op string, r request) (reply, er
 // tm.
 func (t transactions) callWithin(ctx context.Context, patience time.Duration, op string, r request) (reply, error) {
 	answer, err := t.c.call(ctx, patience, op, r)
-	result, ok := protocol.ResultOf(answer.Message)
-	if err != nil || !ok || result.Code == protocol.ResultSuccess {
+	if err != nil {
 		return answer, err
+	}
+	result, ok := protocol.ResultOf(answer.Message)
+	if !ok || result.Code == protocol.ResultSuccess {
+		return answer, nil
 	}
 	kind := tm.ErrRefused
 	switch result.Exception {

@@ -167,7 +167,13 @@ func (c *hybridConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 	} else {
 		c.branch = conn
 	}
-	watched := &watchedTx{tx, func() error { c.branch, c.inTx, c.joinable = nil, false, nil; return done() }}
+	onEnd := func() error {
+		c.branch = nil
+		c.inTx = false
+		c.joinable = nil
+		return done()
+	}
+	watched := &watchedTx{tx, onEnd}
 	if xid.Owner(ctx) == "" {
 		c.joinable = watched
 		c.beginAgain = func(statement context.Context) (driver.Tx, error) {
@@ -208,9 +214,14 @@ func (c *hybridConn) QueryContext(ctx context.Context, query string, args []driv
 		return nil, err
 	}
 	rows, err := wrap.QueryText(ctx, conn, query, args)
-	if err != nil || conn == c.Conn || c.branch != nil {
+	if err != nil {
 		return rows, wrap.Also(err, done())
 	}
+	if conn == c.Conn || c.branch != nil {
+		// The connection stays open, so the caller can read the rows from it.
+		return rows, done()
+	}
+	// The XA connection was opened for this query alone.
 	return bufferRows(rows, done)
 }
 
@@ -290,10 +301,11 @@ func (s *hybridStmt) underAT(ctx context.Context) error {
 		return nil
 	}
 	inner, err := s.conn.Conn.PrepareContext(ctx, s.query)
-	if err == nil {
-		s.fullStmt = inner.(fullStmt)
+	if err != nil {
+		return err
 	}
-	return err
+	s.fullStmt = inner.(fullStmt)
+	return nil
 }
 
 func (s *hybridStmt) Close() error {

@@ -62,21 +62,27 @@ func callSite(stack []runtime.Frame) string {
 func sqlCallers() (stack []runtime.Frame) {
 	var pcs [128]uintptr
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs[:])])
-	for more, native := true, false; more; {
+	native := false // whether a frame of the pgx pool has been seen
+	for more := true; more; {
 		var f runtime.Frame
 		f, more = frames.Next()
-		if !native && inSDK(f) && within(f, sdk+"datasource/pgx") {
-			stack = stack[:0]
+		switch {
+		case !native && inPgxPool(f):
 			native = true
-		}
-		if native && len(stack) == 0 && inSDK(f) && within(f, sdk+"datasource/pgx") || !native && within(f, "database/sql") {
 			stack = stack[:0]
-		} else {
+		case native && len(stack) == 0 && inPgxPool(f):
+			// Skip the pool's other frames, up to its first caller.
+		case !native && within(f, "database/sql"):
+			stack = stack[:0]
+		default:
 			stack = append(stack, f)
 		}
 	}
 	return stack
 }
+
+// inPgxPool reports whether f is in the SDK's package datasource/pgx, which implements the pgx pool.
+func inPgxPool(f runtime.Frame) bool { return inSDK(f) && within(f, sdk+"datasource/pgx") }
 
 // inSDK reports whether f is in Qiao's SDK. The SDK's tests count as application code.
 func inSDK(f runtime.Frame) bool {

@@ -136,10 +136,10 @@ func TestACancelThroughAnotherService(t *testing.T) {
 			r, err := http.NewRequestWithContext(ctx, "POST", stock.URL+"?n="+n, nil)
 			require.NoError(t, err)
 			answer, err := web.Do(r)
-			if err == nil {
-				err = answer.Body.Close()
+			if err != nil {
+				return err
 			}
-			return err
+			return answer.Body.Close()
 		}
 	}
 	reserve, err := tcc.Register(t.Context(), c.RM(), tcc.Action[string]{Name: "reserve", Try: add("-2"), Confirm: add("0"), Cancel: add("2")})

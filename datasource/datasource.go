@@ -352,8 +352,11 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	cfg.ResourceID = id
 	cfg = cfg.withPreset(c)
 	connector, err := cfg.openMode(ctx, c, inner)
-	if err != nil || cfg.Strict == StrictOff {
+	if err != nil {
 		return connector, err
+	}
+	if cfg.Strict == StrictOff {
+		return connector, nil
 	}
 	return &strictConnector{
 		Connector: connector, dialect: dialect, localTables: localTables,

@@ -12,7 +12,8 @@ type Safeguard = preset.Safeguard
 
 // withPreset applies the preset of c's client. Package at applies the safeguards that concern AT alone.
 func (cfg Config) withPreset(c rm.Coordinator) Config {
-	if s := capability.Safeguards(c) &^ cfg.Without; s.Has(preset.StrictWrites) && cfg.Strict == StrictOff {
+	safeguards := capability.Safeguards(c) &^ cfg.Without
+	if safeguards.Has(preset.StrictWrites) && cfg.Strict == StrictOff {
 		cfg.Strict = StrictRefuse
 	}
 	if cfg.AlsoXA { // XA branches could not provide these guarantees for reads.

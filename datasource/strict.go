@@ -132,7 +132,9 @@ type strictTx struct {
 // join marks the open local transaction as global if it has run no statement yet and ctx carries a global transaction.
 // The wrapped connection joins the global transaction in the same case.
 func (c *strictConn) join(ctx context.Context) {
-	c.tx.global = c.tx.global || c.tx.joinable && wrap.XID(ctx) != ""
+	if !c.tx.global && c.tx.joinable && wrap.XID(ctx) != "" {
+		c.tx.global = true
+	}
 }
 
 // check applies strict mode to a statement that is about to run. An error means that the statement must not run.
@@ -161,7 +163,11 @@ func (c *strictConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 		return nil, err
 	}
 	c.tx = strictTx{joinable: true, global: wrap.XID(ctx) != "", allowsLocal: deliberate(ctx)}
-	return &watchedTx{tx, func() error { c.tx = strictTx{}; return nil }}, nil
+	onEnd := func() error {
+		c.tx = strictTx{}
+		return nil
+	}
+	return &watchedTx{tx, onEnd}, nil
 }
 
 func (c *strictConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {

@@ -27,9 +27,10 @@ func (o *Outbox) Backlog(ctx context.Context) (b Backlog, err error) {
 	var oldest int64
 	err = o.db.QueryRowContext(outside(ctx), "SELECT COUNT(*) - COALESCE(SUM(set_aside), 0), COALESCE(SUM(set_aside), 0), "+
 		"COALESCE(MIN(CASE WHEN set_aside = 0 THEN created END), 0) FROM qiao_outbox").Scan(&b.Waiting, &b.SetAside, &oldest)
-	if err == nil {
-		b.Overdue, err = o.countOverdue(outside(ctx))
+	if err != nil {
+		return b, fmt.Errorf("outbox: count messages: %w", err)
 	}
+	b.Overdue, err = o.countOverdue(outside(ctx))
 	if err != nil {
 		return b, fmt.Errorf("outbox: count messages: %w", err)
 	}
@@ -57,7 +58,9 @@ func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err er
 	defer rows.Close()
 	for rows.Next() {
 		var a Aside
-		if err := a.scan(rows.Scan, &a.Attempts, &a.LastError); err != nil && !errors.Is(err, errUnreadable) {
+		// A message with unreadable headers is listed too, because that may be why it was set aside.
+		err := a.scan(rows.Scan, &a.Attempts, &a.LastError)
+		if err != nil && !errors.Is(err, errUnreadable) {
 			return nil, fmt.Errorf("outbox: messages that were set aside: %w", err)
 		}
 		found = append(found, a)
@@ -93,9 +96,10 @@ func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string
 		found = append(found, r)
 		return err
 	})
-	if err == nil {
-		n, err = o.change(outside(ctx), o.db, statement+" WHERE set_aside = 1 AND", found)
+	if err != nil {
+		return 0, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
+	n, err = o.change(outside(ctx), o.db, statement+" WHERE set_aside = 1 AND", found)
 	if err != nil {
 		return n, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
@@ -110,16 +114,18 @@ func (o *Outbox) recordFailure(ctx context.Context, id int64, counts, refused bo
 	if err := o.db.QueryRowContext(ctx, o.sql("SELECT attempts FROM qiao_outbox WHERE id = ?"), id).Scan(&attempts); err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)
 	}
-	state := 0
 	if counts {
 		attempts++
 	}
-	if refused || attempts >= limit {
-		aside = true
-		state = 1
+	aside = refused || attempts >= limit
+	setAsideColumn := 0
+	if aside {
+		setAsideColumn = 1
 	}
+
+	const maxErrorLength = 1000 // in characters
 	_, err = o.db.ExecContext(ctx, o.sql("UPDATE qiao_outbox SET attempts = ?, set_aside = ?, last_error = ? WHERE id = ?"),
-		attempts, state, storable(errdoc.Strip(cause.Error()), 1000), id)
+		attempts, setAsideColumn, storable(errdoc.Strip(cause.Error()), maxErrorLength), id)
 	if err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)
 	}

@@ -53,7 +53,8 @@ func (o *Outbox) takeCensus(ctx context.Context, previous *census) (*census, err
 		if err != nil {
 			return nil, err
 		}
-		from := min(c.firstDue, max(newest, last)-int64(censusWindow)+1)
+		newestWindowStart := max(newest, last) - int64(censusWindow) + 1
+		from := min(c.firstDue, newestWindowStart)
 		if previous != nil {
 			from = min(from, previous.firstDue)
 		}
@@ -109,8 +110,12 @@ func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last i
 // countDelayed adds to c the delayed messages that are due and committed, which a relay should already have queued. It
 // reads at most one page.
 func (o *Outbox) countDelayed(ctx context.Context, c *census) error {
-	if has, err := o.hasTable(ctx, delayedTable); err != nil || !has {
+	exists, err := o.hasTable(ctx, delayedTable)
+	if err != nil {
 		return err
+	}
+	if !exists {
+		return nil
 	}
 	page, err := o.duePage(ctx, dueMessage{}, time.Now())
 	if err != nil {

@@ -41,13 +41,18 @@ func (d database) warnOfShardingProxy(ctx context.Context, table string) {
 // readName returns the name of the database, followed by the PostgreSQL schema unless that is "public". The name is
 // only a label for metrics and logs, so the driver's name is used instead if a proxy rejects the query.
 func (d database) readName(ctx context.Context) string {
-	query := map[string]string{
-		"mysql":  "SELECT DATABASE()",
-		"pgx":    "SELECT concat_ws('.', current_database(), NULLIF(current_schema(), 'public'))",
-		"sqlite": "SELECT file FROM pragma_database_list WHERE name = 'main'",
-	}[d.driver]
+	var query string
+	switch d.driver {
+	case "mysql":
+		query = "SELECT DATABASE()"
+	case "pgx":
+		query = "SELECT concat_ws('.', current_database(), NULLIF(current_schema(), 'public'))"
+	case "sqlite":
+		query = "SELECT file FROM pragma_database_list WHERE name = 'main'"
+	}
 	var name string
-	if err := d.db.QueryRowContext(outside(ctx), query).Scan(&name); err != nil || name == "" {
+	err := d.db.QueryRowContext(outside(ctx), query).Scan(&name)
+	if err != nil || name == "" {
 		return d.driver
 	}
 	return filepath.Base(name)
@@ -56,11 +61,15 @@ func (d database) readName(ctx context.Context) string {
 // hasTable reports whether a table exists. It queries the catalog rather than the table, because PostgreSQL logs an
 // error for every query of a missing table.
 func (d database) hasTable(ctx context.Context, table string) (has bool, err error) {
-	query := map[string]string{
-		"mysql":  "SELECT COUNT(*) > 0 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '%s'",
-		"pgx":    "SELECT to_regclass('%s') IS NOT NULL",
-		"sqlite": "SELECT COUNT(*) > 0 FROM sqlite_master WHERE name = '%s'",
-	}[d.driver]
+	var query string
+	switch d.driver {
+	case "mysql":
+		query = "SELECT COUNT(*) > 0 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '%s'"
+	case "pgx":
+		query = "SELECT to_regclass('%s') IS NOT NULL"
+	case "sqlite":
+		query = "SELECT COUNT(*) > 0 FROM sqlite_master WHERE name = '%s'"
+	}
 	err = d.db.QueryRowContext(ctx, fmt.Sprintf(query, table)).Scan(&has)
 	return has, err
 }
@@ -121,5 +130,7 @@ func in[T any](values []T) (list string, args []any) {
 // storable makes text safe to store in a column of limit characters. It replaces zero bytes and invalid UTF-8 with "?",
 // and truncates the result.
 func storable(text string, limit int) string {
-	return fmt.Sprintf("%.*s", limit, strings.ToValidUTF8(strings.ReplaceAll(text, "\x00", "?"), "?"))
+	text = strings.ReplaceAll(text, "\x00", "?")
+	text = strings.ToValidUTF8(text, "?")
+	return fmt.Sprintf("%.*s", limit, text)
 }

@@ -41,8 +41,13 @@ func CreateInboxTable(ctx context.Context, db *sql.DB, driver string) error {
 
 // readScript returns the embedded SQL script for a driver. The prefix of the file name selects the tables.
 func readScript(prefix, driver string) (string, error) {
-	name := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}[driver]
-	if name == "" {
+	var name string
+	switch driver {
+	case "mysql", "sqlite":
+		name = driver
+	case "pgx":
+		name = "postgresql"
+	default:
 		return "", fmt.Errorf("no outbox is known for the driver %q: want mysql, pgx or sqlite", driver)
 	}
 	script, err := tables.Scripts.ReadFile(prefix + name + ".sql")

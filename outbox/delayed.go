@@ -41,30 +41,39 @@ type delayedScan struct {
 // queueDue moves one page of due messages from the delayed table to the outbox table. It only logs an error, because a
 // problem with delayed messages must not hold up ordinary messages.
 func (r *Relay) queueDue(ctx context.Context) {
-	s, now := &r.delayed, r.now()
+	s := &r.delayed
+	now := r.now()
 	if now.Before(s.next) {
 		return
 	}
-	var page []dueMessage
-	var err error
-	if !s.hasTable {
-		s.hasTable, err = r.out.hasTable(ctx, delayedTable)
-	}
-	if s.hasTable {
-		page, err = r.out.duePage(ctx, s.after, now)
-		if err == nil {
-			err = r.out.moveCommitted(ctx, slices.Clone(page))
-		}
-	}
+	page, err := r.moveNextDuePage(ctx, now)
 	r.logOutcome(ctx, delayedTable, "the outbox relay cannot queue delayed messages; it tries again", err, "table", delayedTable)
 	switch {
 	case err != nil || !s.hasTable:
 		*s = delayedScan{next: now.Add(delayedRetry)}
-	case len(page) == perStatement:
+	case len(page) == perStatement: // the page was full, so the next round continues after it
 		*s = delayedScan{hasTable: true, after: page[len(page)-1]}
-	default:
+	default: // the scan is complete, and starts again after the polling interval
 		*s = delayedScan{hasTable: true, next: now.Add(r.cfg.Poll)}
 	}
+}
+
+// moveNextDuePage reads the next page of due messages, and moves its committed messages to the outbox table. It
+// returns the whole page. If the delayed table does not exist, it does nothing and leaves r.delayed.hasTable false.
+func (r *Relay) moveNextDuePage(ctx context.Context, now time.Time) (page []dueMessage, err error) {
+	s := &r.delayed
+	if !s.hasTable {
+		s.hasTable, err = r.out.hasTable(ctx, delayedTable)
+		if !s.hasTable { // the table is missing, or the check has failed
+			return nil, err
+		}
+	}
+	page, err = r.out.duePage(ctx, s.after, now)
+	if err != nil {
+		return page, err
+	}
+	// Pass a copy, because moveCommitted filters the slice in place.
+	return page, r.out.moveCommitted(ctx, slices.Clone(page))
 }
 
 // duePage returns the next page of messages that are due at now, ordered by due time and ID. The page starts behind the
@@ -95,8 +104,11 @@ func (o *Outbox) withoutUndecided(ctx context.Context, page []dueMessage) ([]due
 // transactions have not ended, because a rollback would not find a message that has been moved.
 func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
 	page, err := o.withoutUndecided(ctx, page)
-	if err != nil || len(page) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(page) == 0 {
+		return nil
 	}
 	tx, err := o.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -116,8 +128,11 @@ func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error 
 	ids := make([]int64, len(page))
 	xids := make([]string, len(page))
 	for i, m := range page {
-		rows[i], ids[i], xids[i] = m.rowID, m.id, m.xid
+		rows[i] = m.rowID
+		ids[i] = m.id
+		xids[i] = m.xid
 	}
+
 	chosen, args := o.withIDs(ids)
 	result, err := tx.ExecContext(ctx, o.sql("INSERT INTO qiao_outbox ("+columns+") SELECT "+delayedColumns+
 		" FROM "+o.byID(delayedTable)+" WHERE "+chosen+" ORDER BY due, id"), args...)
@@ -138,16 +153,23 @@ func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error 
 	list, args := in(xids)
 	var records int
 	err = tx.QueryRowContext(ctx, o.sql("SELECT COUNT(*) FROM undo_log WHERE xid IN "+list), args...).Scan(&records)
-	if err == nil && (records > 0 || deleted != copied) {
+	if err != nil {
+		return err
+	}
+	if records > 0 || deleted != copied {
 		return errors.New("they changed while they were being moved")
 	}
-	return err
+	return nil
 }
 
 // countOverdue counts the messages in the delayed table whose due time has passed.
 func (o *Outbox) countOverdue(ctx context.Context) (n int, err error) {
-	if has, err := o.hasTable(ctx, delayedTable); err != nil || !has {
+	exists, err := o.hasTable(ctx, delayedTable)
+	if err != nil {
 		return 0, err
+	}
+	if !exists {
+		return 0, nil
 	}
 	err = o.db.QueryRowContext(ctx, o.sql("SELECT COUNT(*) FROM "+delayedTable+" WHERE due <= ?"), time.Now().UnixMilli()).Scan(&n)
 	return n, err

@@ -67,6 +67,8 @@ const (
 	maxCredit = 100
 	// probePause is the longest pause between probes.
 	probePause = time.Second
+	// yieldFactor is the ratio of a topic's pause to the duration of its failed call; see topicFailures.yieldUntil.
+	yieldFactor = 9
 )
 
 // attemptSource identifies how the messages of an attempt were chosen: from one of the three probe places, or as a
@@ -106,35 +108,32 @@ func (f *failures) topicIsSuspect(name string) bool {
 //
 // recordFailure returns true if the failure has used up a unit of the topic's credit, so that no pause needs to follow.
 func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit bool) {
-	after := func(old *failure) *failure {
-		if old == nil || old.times == 0 {
-			old = &failure{sent: f.sent}
-		}
-		return &failure{times: old.times + 1, last: now, sent: f.sent, isolated: f.sent > old.sent}
-	}
-	f.broker = *after(&f.broker)
+	f.broker = *f.extendStreak(&f.broker, now)
 	if len(a.batch) > 1 {
 		return false
 	}
+
 	e := a.batch[0]
 	t := f.topics[e.topic]
 	if t == nil {
 		t = &topicFailures{}
 		f.topics[e.topic] = t
 	}
-	t.yield = now.Add(min(9*took, longestPause))
+	t.yield = now.Add(min(yieldFactor*took, longestPause))
 	f.retried = f.messages[e.id] != nil
-	f.messages[e.id] = after(f.messages[e.id])
+	f.messages[e.id] = f.extendStreak(f.messages[e.id], now)
 	if f.retried {
 		if t.times > 0 {
-			// a failed retry says little about the untried messages, so it does not restart the pause between probes
+			// A failed retry says little about the untried messages, so it does not restart the pause between probes.
 			last := t.last
-			t.failure = *after(&t.failure)
+			t.failure = *f.extendStreak(&t.failure, now)
 			t.last = last
 		}
 		return false
 	}
-	t.failure = *after(&t.failure)
+
+	// An untried message has failed.
+	t.failure = *f.extendStreak(&t.failure, now)
 	t.messages++
 	t.suspect = true
 	if a.source == newest && t.newestWork {
@@ -145,6 +144,15 @@ func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit b
 	onCredit = t.credit > 0
 	t.credit = max(t.credit-1, 0)
 	return onCredit
+}
+
+// extendStreak returns a new streak that continues old with a failure at the time now. old is nil or empty if this
+// is the first failure. It is not modified.
+func (f *failures) extendStreak(old *failure, now time.Time) *failure {
+	if old == nil || old.times == 0 {
+		old = &failure{sent: f.sent}
+	}
+	return &failure{times: old.times + 1, last: now, sent: f.sent, isolated: f.sent > old.sent}
 }
 
 // accepted records a successful call of Send. It resets the backoff of the broker and of the messages' topics, and
@@ -159,9 +167,12 @@ func (f *failures) accepted(a attempt) {
 			t.credit = min(t.messages, maxCredit)
 		}
 	}
+
 	t := f.topics[a.batch[0].topic]
+	if t == nil {
+		return
+	}
 	switch {
-	case t == nil:
 	case a.source == oldest || a.source == retry:
 		t.suspect = false
 	case a.source == newest && !t.newestWork:

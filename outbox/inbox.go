@@ -47,16 +47,23 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 		return false, fmt.Errorf("inbox: a message for %s has no id: send Message.ID along, as in a header", box.consumer)
 	}
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(box.consumer+"\x00"+id)))
-	for known := false; !applied && !known; {
+	for {
 		applied, err = box.applyFirst(ctx, digest, id, work)
-		if err == nil && !applied {
-			known, err = box.countRepeat(ctx, digest)
-		}
 		if err != nil {
 			return false, fmt.Errorf("inbox: message %q: %w", id, err)
 		}
+		if applied {
+			return true, nil
+		}
+		recordExists, err := box.countRepeat(ctx, digest)
+		if err != nil {
+			return false, fmt.Errorf("inbox: message %q: %w", id, err)
+		}
+		if recordExists {
+			return false, nil
+		}
+		// The record has disappeared, as it does after a global rollback, so the message must be applied again.
 	}
-	return applied, nil
 }
 
 // mysqlDeadlock is the number of MySQL's error ER_LOCK_DEADLOCK.
@@ -81,10 +88,10 @@ func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*
 		_ = tx.Rollback()
 		return box.applyFirst(ctx, digest, id, work)
 	}
-	if err == nil {
-		err = work(tx)
-	}
 	if err != nil {
+		return false, err
+	}
+	if err := work(tx); err != nil {
 		return false, err
 	}
 	return true, tx.Commit()
@@ -107,14 +114,18 @@ func (box *Inbox) countRepeat(ctx context.Context, digest string) (bool, error) 
 // Clean deletes this consumer's records that are older than keep, and returns their number. A duplicate that arrives
 // after its record was deleted is applied again, so keep must be longer than the broker's retention time.
 func (box *Inbox) Clean(ctx context.Context, keep time.Duration) (deleted int64, err error) {
-	ctx, before := outside(ctx), time.Now().Add(-keep).UnixMilli()
-	for n := int64(1); n > 0; deleted += n {
-		n, err = box.cleanPage(ctx, before)
+	ctx = outside(ctx)
+	before := time.Now().Add(-keep).UnixMilli()
+	for {
+		n, err := box.cleanPage(ctx, before)
 		if err != nil {
 			return deleted, fmt.Errorf("inbox: delete old records: %w", err)
 		}
+		deleted += n
+		if n <= 0 {
+			return deleted, nil
+		}
 	}
-	return deleted, nil
 }
 
 // cleanPage deletes up to maxPerStatement of this consumer's records that were applied before the given Unix time in

@@ -39,21 +39,28 @@ func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (h
 		return false, fmt.Errorf("find out which relay holds the lease: %w", err)
 	}
 	if owner != l.owner || beat != l.beat || l.since.IsZero() {
-		l.owner, l.beat, l.since = owner, beat, now() // not start, because the query may have been slow
+		l.owner = owner
+		l.beat = beat
+		l.since = now() // not start, because the query may have been slow
 	}
-	// Wait 1.25 durations before taking over. The owner wrote its heartbeat before this relay saw it, and stops sending
-	// one duration after that heartbeat. This leaves a safety margin of at least a quarter of the duration.
-	if owner != l.me && owner != "" && start.Sub(l.since) < l.duration+l.duration/4 {
+	// Wait 1.25 durations before taking over. The owner wrote its heartbeat before this relay saw it, and stops
+	// sending one duration after that heartbeat. This leaves a safety margin of at least a quarter of the duration.
+	ownedByOther := owner != l.me && owner != ""
+	if ownedByOther && start.Sub(l.since) < l.duration+l.duration/4 {
 		return false, nil
 	}
+
 	result, err := o.db.ExecContext(ctx, o.sql("UPDATE qiao_outbox_relay SET owner = ?, beat = beat + 1 WHERE id = 1 AND owner = ? AND beat = ?"),
 		l.me, owner, beat)
 	if err != nil {
 		return false, fmt.Errorf("get the right to send: %w", err)
 	}
 	n, err := result.RowsAffected()
-	if err != nil || n == 0 {
+	if err != nil {
 		return false, err
+	}
+	if n == 0 { // the row has changed since it was read
+		return false, nil
 	}
 	l.until = start.Add(l.duration)
 	return true, nil

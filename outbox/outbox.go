@@ -119,8 +119,9 @@ const maxInsertRows = 50
 // Put writes at most 50 messages with one INSERT. So if tx is not a transaction, a database error may leave only some
 // of the messages written.
 func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error {
-	created, tx := time.Now().UnixMilli(), unwrapBun(tx)
-	var immediate, delayed []any
+	created := time.Now().UnixMilli()
+	tx = unwrapBun(tx)
+	var immediate, delayed []any // the arguments of the INSERT statements for the two tables
 	for _, m := range messages {
 		headers, err := m.check()
 		if err != nil {
@@ -133,19 +134,24 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 			m.Body = []byte{}
 		}
 		args := &immediate
-		at := created
+		timestamp := created
 		if !m.Due.IsZero() {
-			args, at = &delayed, max(created, m.Due.Add(time.Millisecond-1).UnixMilli())
+			args = &delayed
+			dueRoundedUp := m.Due.Add(time.Millisecond - 1).UnixMilli()
+			timestamp = max(created, dueRoundedUp)
 		}
-		*args = append(*args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, at)
+		*args = append(*args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, timestamp)
 	}
-	err := o.insert(ctx, tx, delayedTable+" ("+delayedColumns+")", delayed) // first, because this table may be missing
+
+	// Insert the delayed messages first, because their table may be missing.
+	err := o.insert(ctx, tx, delayedTable+" ("+delayedColumns+")", delayed)
 	if sqlerr.NoTable(err) || errors.Is(err, sqlerr.ErrNoTable) {
 		err = fmt.Errorf("%w: create the table %s with qiao outbox-table --delayed", err, delayedTable)
-	} else if err == nil {
-		err = o.insert(ctx, tx, "qiao_outbox ("+columns+")", immediate)
 	}
 	if err != nil {
+		return fmt.Errorf("outbox: put messages: %w", err)
+	}
+	if err := o.insert(ctx, tx, "qiao_outbox ("+columns+")", immediate); err != nil {
 		return fmt.Errorf("outbox: put messages: %w", err)
 	}
 	return nil

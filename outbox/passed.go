@@ -63,7 +63,9 @@ func (p *passed) probe(place source, n int, f *failures) *entry {
 // nextRetry returns the failed message whose backoff ends first, or nil if there is none.
 func (p *passed) nextRetry(f *failures) *failed {
 	for len(p.retries) > 0 {
-		if r := &p.retries[0]; !r.entry.done && f.messages[r.entry.id] == r.failure {
+		r := &p.retries[0]
+		upToDate := !r.entry.done && f.messages[r.entry.id] == r.failure
+		if upToDate {
 			return r
 		}
 		heap.Pop(&p.retries)

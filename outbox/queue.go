@@ -70,7 +70,8 @@ type batchBuilder struct {
 
 // add appends e to the batch if there is room, and reports whether it did.
 func (b *batchBuilder) add(e *entry) bool {
-	if b.full || len(b.entries) > 0 && b.bytes+e.size > maxBytes {
+	tooLarge := len(b.entries) > 0 && b.bytes+e.size > maxBytes
+	if b.full || tooLarge {
 		b.full = true
 		return false
 	}
@@ -88,9 +89,11 @@ func (b *batchBuilder) add(e *entry) bool {
 func (q *queue) batch(width int, f *failures) []*entry {
 	b := batchBuilder{width: width}
 	last := map[string]*entry{} // the last entry of each key in the batch
+	// The end of the scan moves forward with q.scanPos.
 	for i := q.pos; i < min(len(q.entries), q.pos+maxGaps*width) && !b.full; i++ {
 		e := &q.entries[i]
-		ready := !e.done && !q.open[e.xid] && (e.prev == nil || e.prev == last[e.key])
+		nextInKey := e.prev == nil || e.prev == last[e.key]
+		ready := !e.done && !q.open[e.xid] && nextInKey
 		switch {
 		case ready && !f.suspects(e):
 			b.add(e)
@@ -112,9 +115,16 @@ func (q *queue) batchFrom(p *passed, end source, width int, f *failures) []*entr
 		firsts = slices.Backward(p.untried)
 	}
 	for _, first := range firsts {
-		e := first
-		for e != nil && f.isUntried(e) && !q.open[e.xid] && (e.topic == first.topic || !f.suspects(e)) && b.add(e) {
-			e = e.next
+		for e := first; e != nil; e = e.next {
+			if !f.isUntried(e) || q.open[e.xid] {
+				break
+			}
+			if e.topic != first.topic && f.suspects(e) { // the key continues in another failing topic
+				break
+			}
+			if !b.add(e) {
+				break
+			}
 		}
 		if b.full {
 			break
@@ -196,10 +206,11 @@ func (q *queue) hasMore() bool {
 // refresh replaces the queue with a new snapshot, and reports whether it did. The new snapshot has room for at least
 // minRows more messages. refresh does nothing if the last snapshot is too recent for its size (see busyPace).
 func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() time.Time) (bool, error) {
-	within := func(rows int, pace time.Duration) bool {
-		return !q.hasMore() && now().Sub(q.taken) < (time.Duration(rows)*pace).Truncate(10*time.Millisecond)
+	tooSoon := func(rows int, pace time.Duration) bool {
+		minInterval := (time.Duration(rows) * pace).Truncate(10 * time.Millisecond)
+		return !q.hasMore() && now().Sub(q.taken) < minInterval
 	}
-	if within(q.left+q.aside/10, busyPace) { // set-aside rows are cheaper, because they are not transferred
+	if tooSoon(q.left+q.aside/10, busyPace) { // set-aside rows are cheaper, because they are not transferred
 		return false, nil
 	}
 	newest, err := o.newest(ctx)
@@ -209,11 +220,17 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() tim
 	// An unchanged highest ID does not prove that there is no new work. A late commit or a call of Retry can add a
 	// waiting message with a lower ID. The slower snapshots at idlePace find such messages.
 	idle := newest == q.newest
-	if idle && within(q.left+q.aside, idlePace) {
-		if open, err := o.open(ctx, q.open); err != nil || maps.Equal(open, q.open) {
+	if idle && tooSoon(q.left+q.aside, idlePace) {
+		// Take an early snapshot only if a global transaction has ended, which may have unblocked messages.
+		stillUnfinished, err := o.open(ctx, q.open)
+		if err != nil {
 			return false, err
 		}
+		if maps.Equal(stillUnfinished, q.open) {
+			return false, nil
+		}
 	}
+
 	next := queue{newest: newest}
 	if newest != noRows {
 		// Grow the snapshot in proportion to the rows that must be read again. This keeps the amortized cost per new
@@ -251,8 +268,11 @@ func (q *queue) load(ctx context.Context, o *Outbox, limit int, idle bool) (err 
 		}
 	}
 	q.open, err = o.open(ctx, writers)
+	if err != nil {
+		return err
+	}
+
 	switch {
-	case err != nil:
 	case q.partial:
 		q.aside, err = o.countAside(ctx, q.entries[limit-1].id)
 	case idle:

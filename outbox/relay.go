@@ -117,12 +117,20 @@ func newRelay(o *Outbox, cfg RelayConfig, now func() time.Time) (*Relay, error) 
 	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
-	r := &Relay{out: o, cfg: cfg, now: now, lease: lease{me: rand.Text(), duration: cfg.Lease},
+	return &Relay{
+		out:       o,
+		cfg:       cfg,
+		now:       now,
+		lease:     lease{me: rand.Text(), duration: cfg.Lease},
+		log:       backlog.NewFailureLog(backlog.Outbox, cfg.Logger),
 		failed:    failures{messages: map[int64]*failure{}, topics: map[string]*topicFailures{}},
-		batchSize: min(firstBatchSize, cfg.Batch), page: 10 * cfg.Batch, sending: make(chan struct{}, 1), stopped: make(chan struct{})}
-	r.log = backlog.NewFailureLog(backlog.Outbox, cfg.Logger)
-	r.closing, r.canceling = newEvent(), newEvent()
-	return r, nil
+		batchSize: min(firstBatchSize, cfg.Batch),
+		page:      10 * cfg.Batch,
+		closing:   newEvent(),
+		canceling: newEvent(),
+		sending:   make(chan struct{}, 1),
+		stopped:   make(chan struct{}),
+	}, nil
 }
 
 const (
@@ -138,9 +146,13 @@ const (
 // then waits at most 6 s for the database. Use Shutdown to choose the time limit, or if Send may ignore its context.
 func (r *Relay) Close() {
 	r.closing.fire()
-	defer time.AfterFunc(r.sendWait(), r.canceling.fire).Stop()
+	cancelTimer := time.AfterFunc(r.sendWait(), r.canceling.fire)
+	defer cancelTimer.Stop()
+
+	// Acquiring the semaphore waits for a running call of Send.
 	r.sending <- struct{}{}
 	<-r.sending
+
 	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
 	defer cancel()
 	_ = r.Shutdown(ctx) // run logs any failure
@@ -176,7 +188,8 @@ func outside(ctx context.Context) context.Context {
 // run is the relay's main loop. It repeats round until the relay is closed, with a backoff after database errors.
 func (r *Relay) run(ctx context.Context) {
 	defer close(r.stopped)
-	for troubles := 0; !r.closing.fired(); {
+	troubles := 0
+	for !r.closing.fired() {
 		wait, err := r.round(ctx)
 		r.logOutcome(ctx, "round", "the relay of the outbox cannot work; it tries again", err)
 		if err != nil && !r.closing.fired() {

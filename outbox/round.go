@@ -23,11 +23,14 @@ const (
 // It returns how long to wait before the next round. It returns only database errors; a failure of Send is handled by
 // handleSendError.
 func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
+	// This context is for the statements that closing the relay may cancel.
 	reading, cancel := context.WithTimeout(ctx, databaseWait)
 	defer cancel()
 	go r.closing.cancels(reading, cancel)
-	if held, err := r.lease.acquire(reading, r.out, r.now); err != nil || !held {
-		r.queue = queue{}
+
+	held, err := r.lease.acquire(reading, r.out, r.now)
+	if err != nil || !held {
+		r.queue = queue{} // another relay may send messages now, so the snapshot cannot be trusted any more
 		return r.cfg.Lease / 4, err
 	}
 	leased, stopRenewing := r.lease.keepAlive(ctx, r.out, r.now)
@@ -36,44 +39,63 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 		return 0, err
 	}
 	r.queueDue(reading)
+
 	chosen, wait, err := r.choose(reading)
-	if err != nil || len(chosen.batch) == 0 {
+	if err != nil {
 		return wait, err
+	}
+	if len(chosen.batch) == 0 {
+		return wait, nil
 	}
 	messages, batch, err := r.out.read(reading, chosen.batch)
 	if errors.Is(err, errUnreadable) {
 		return 0, r.blame(ctx, messages[0], batch, err)
 	}
-	if len(batch) < len(chosen.batch) { // the snapshot is out of date
+	if len(batch) < len(chosen.batch) { // the snapshot is out of date, so discard it at the end of this round
 		defer func() { r.queue = queue{} }()
 	}
-	if err != nil || len(batch) == 0 {
+	if err != nil {
 		return r.cfg.Poll, err
 	}
+	if len(batch) == 0 {
+		return r.cfg.Poll, nil
+	}
 
-	first, rows := messages[0], make([]rowID, len(batch)) // copied, because Send may modify the messages
+	// Copy the first message and the IDs, because Send may modify the messages.
+	first := messages[0]
+	rows := make([]rowID, len(batch))
 	for i, e := range batch {
 		rows[i] = rowID{e.id, messages[i].ID}
 	}
 	made := attempt{batch, chosen.source}
 	began := r.now()
 	err = r.send(leased, messages, stopRenewing)
-	took := max(r.now().Sub(began), 1)
+	took := max(r.now().Sub(began), time.Nanosecond) // never zero, because adaptBatchSize divides by it
 	if err != nil {
 		return r.sendFailed(ctx, first, made, took, err)
 	}
-	// Adapt the batch size to the broker's speed. A batch should end well within its timeout, and before Close would
-	// cancel it.
-	fitting := float64(len(batch)) * 0.75 * float64(r.sendWait()) / float64(took)
-	r.batchSize = int(min(fitting+1, float64(min(2*r.batchSize, r.cfg.Batch))))
+
+	r.adaptBatchSize(len(batch), took)
 	r.failed.accepted(made)
 	r.forgetFailure(ctx, batch[0].id)
 	r.queue.remove(batch, &r.failed)
-	if p := r.queue.passed[batch[0].topic]; p != nil && !r.failed.topicIsSuspect(batch[0].topic) && p.hasUntried(&r.failed) {
+	topic := batch[0].topic
+	suspects := r.queue.passed[topic]
+	topicRecovered := suspects != nil && !r.failed.topicIsSuspect(topic)
+	if topicRecovered && suspects.hasUntried(&r.failed) {
 		r.queue.restoreOrder()
 	}
 	r.sent = rows
 	return 0, r.deleteSent(ctx)
+}
+
+// adaptBatchSize adapts the batch size to the broker's speed, after a successful call of Send with sentCount
+// messages. A batch should end well within its timeout, and before Close would cancel it. So the new size is about
+// the number of messages that fit into three quarters of sendTimeout, but at most twice the old size.
+func (r *Relay) adaptBatchSize(sentCount int, took time.Duration) {
+	fitting := float64(sentCount) * 0.75 * float64(r.sendWait()) / float64(took)
+	limit := min(2*r.batchSize, r.cfg.Batch)
+	r.batchSize = int(min(fitting+1, float64(limit)))
 }
 
 // choose selects the messages for the next call of Send, and takes a new snapshot if the current snapshot has no ready
@@ -119,10 +141,14 @@ func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (e
 	if r.closing.fired() || ctx.Err() != nil {
 		return errNotSent
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(len(messages), 6))*r.sendWait())
+
+	const maxTimedMessages = 6 // further messages do not extend the timeout
+	timeout := time.Duration(min(len(messages), maxTimedMessages)) * r.sendWait()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	go r.canceling.cancels(ctx, cancel)
-	defer context.AfterFunc(ctx, overdue)()
+	stopWatching := context.AfterFunc(ctx, overdue)
+	defer stopWatching()
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())

@@ -33,7 +33,10 @@ func (f *failures) likely(q *queue, width int) attempt {
 	var best *passed
 	var from source
 	for topic, p := range q.passed {
-		if !p.hasUntried(f) || best != nil && best.untried[0].id < p.untried[0].id {
+		if !p.hasUntried(f) {
+			continue
+		}
+		if best != nil && best.untried[0].id < p.untried[0].id {
 			continue
 		}
 		if !f.topicIsSuspect(topic) {
@@ -59,7 +62,8 @@ type candidate struct {
 
 // offer makes e the candidate if it has waited longer than the current candidate. The lower row ID breaks a tie.
 func (c *candidate) offer(e *entry, from source, since time.Time) {
-	if c.batch == nil || since.Before(c.since) || since.Equal(c.since) && e.id < c.batch[0].id {
+	winsTie := c.batch != nil && since.Equal(c.since) && e.id < c.batch[0].id
+	if c.batch == nil || since.Before(c.since) || winsTie {
 		*c = candidate{attempt{[]*entry{e}, from}, since}
 	}
 }
@@ -86,15 +90,26 @@ func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, w
 		if f.mustYield(t, busy) && !isDue(t.yield.Sub(now)) {
 			continue
 		}
-		if t.suspect && p.hasUntried(f) && (t.credit > 0 || isDue(max(t.left(now, probePause), f.broker.left(now, probePause)))) {
-			place := source(t.probes % probePlaces)
-			probe.offer(p.probe(place, t.probes, f), place, t.last)
+		if t.suspect && p.hasUntried(f) {
+			// Credit lets the probe skip the backoffs of the topic and the broker.
+			remaining := max(t.left(now, probePause), f.broker.left(now, probePause))
+			if t.credit > 0 || isDue(remaining) {
+				place := source(t.probes % probePlaces)
+				probe.offer(p.probe(place, t.probes, f), place, t.last)
+			}
 		}
-		if r := p.nextRetry(f); r != nil && isDue(max(r.left(now, longestPause), f.broker.left(now, longestPause))) {
-			again.offer(r.entry, retry, r.last)
+		if r := p.nextRetry(f); r != nil {
+			remaining := max(r.left(now, longestPause), f.broker.left(now, longestPause))
+			if isDue(remaining) {
+				again.offer(r.entry, retry, r.last)
+			}
 		}
 	}
-	if probe.batch == nil || again.batch != nil && !f.retried && f.broker.times == 0 {
+
+	// If both are due, the retry goes first only after a successful call, and only if the last failure was not a
+	// retry.
+	retryGoesFirst := again.batch != nil && !f.retried && f.broker.times == 0
+	if probe.batch == nil || retryGoesFirst {
 		return again.attempt, wait
 	}
 	return probe.attempt, wait
@@ -104,5 +119,11 @@ func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, w
 // messages work. Calls of Send do not overlap, so a topic whose calls are slow to fail would otherwise delay those
 // messages.
 func (f *failures) mustYield(t *topicFailures, busy bool) bool {
-	return t.isolated || t.times > 1 && f.sent > t.sent || busy && t.messages > 1
+	if t.isolated { // other messages were sent between the topic's last two failures
+		return true
+	}
+	if t.times > 1 && f.sent > t.sent { // other messages were sent after the topic had failed repeatedly
+		return true
+	}
+	return busy && t.messages > 1 // other messages are ready, and several of the topic's messages have failed
 }

@@ -103,7 +103,8 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 		var ids []int64
 		var xids []string
 		for _, e := range some {
-			ids, xids = append(ids, e.id), append(xids, e.xid)
+			ids = append(ids, e.id)
+			xids = append(xids, e.xid)
 		}
 		chosen, args := o.withIDs(ids)
 		list, writers := in(xids)
@@ -124,16 +125,20 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 		if err != nil {
 			return nil, nil, fmt.Errorf("read messages: %w", err)
 		}
+
 		for _, e := range some {
-			switch r, ok := there[e.id]; {
-			case !ok:
-			case r.XID != e.xid || r.Key != e.key: // a new message has reused the row ID
-				return nil, nil, nil
-			case r.err != nil:
-				return []Message{r.Message}, []*entry{e}, r.err
-			default:
-				messages, found = append(messages, r.Message), append(found, e)
+			r, ok := there[e.id]
+			if !ok {
+				continue
 			}
+			if r.XID != e.xid || r.Key != e.key { // a new message has reused the row ID
+				return nil, nil, nil
+			}
+			if r.err != nil {
+				return []Message{r.Message}, []*entry{e}, r.err
+			}
+			messages = append(messages, r.Message)
+			found = append(found, e)
 		}
 		if len(there) == 0 { // an undo record may be the cause, and later messages must not overtake these
 			break
@@ -152,17 +157,20 @@ type rowID struct {
 // execOnRows runs an UPDATE or DELETE on the given rows, and returns how many rows it affected. The statement must end
 // in WHERE or AND, and execOnRows appends the condition that selects the rows.
 func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows []rowID) (affected int64, err error) {
-	for size := perStatement; len(rows) > 0; {
+	const mysqlUnsafeUpdate = 1175 // ER_UPDATE_WITHOUT_KEY_IN_SAFE_MODE
+	size := perStatement
+	for len(rows) > 0 {
 		some := rows[:min(size, len(rows))]
 		var ids []int64
 		var messages []string
 		for _, r := range some {
-			ids, messages = append(ids, r.id), append(messages, r.message)
+			ids = append(ids, r.id)
+			messages = append(messages, r.message)
 		}
 		chosen, args := o.withIDs(ids)
 		list, names := in(messages)
 		result, err := on.ExecContext(ctx, o.sql(statement+" "+chosen+" AND message_id IN "+list), append(args, names...)...)
-		if err != nil && size > 1 && wrap.MySQLNumber(err) == 1175 {
+		if err != nil && size > 1 && wrap.MySQLNumber(err) == mysqlUnsafeUpdate {
 			size = 1 // with sql_safe_updates, MariaDB accepts deleteByID only for a single row
 			continue
 		}
@@ -173,7 +181,7 @@ func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows [
 		if err != nil {
 			return affected, err
 		}
-		affected = affected + n
+		affected += n
 		rows = rows[len(some):]
 	}
 	return affected, nil

@@ -41,12 +41,19 @@ func HideCredentials(ids string) string {
 func hideCredentials(id string) string {
 	start := urlStart.FindString(id)
 	rest := namedCredentials.ReplaceAllString(id[len(start):], "$1="+hidden)
+
 	// A password may contain '@' and '/'. Like the database drivers, use the last '@' before the database name.
 	address := rest
-	if slash := strings.LastIndexByte(rest, '/'); strings.LastIndexByte(rest[:max(slash, 0)], '@') >= 0 {
+	slash := strings.LastIndexByte(rest, '/')
+	if slash >= 0 && strings.LastIndexByte(rest[:slash], '@') >= 0 {
 		address = rest[:slash]
 	}
-	if at := strings.LastIndexByte(address, '@'); at > 0 && (start != "" || afterCredentials.MatchString(rest[at+1:])) {
+	at := strings.LastIndexByte(address, '@')
+	if at <= 0 {
+		return start + rest
+	}
+	isURLOrDSN := start != "" || afterCredentials.MatchString(rest[at+1:])
+	if isURLOrDSN {
 		rest = hidden + rest[at:]
 	}
 	return start + rest

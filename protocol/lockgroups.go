@@ -33,7 +33,11 @@ func (g LockGroups) All() iter.Seq2[int, string] {
 			if name == "" {
 				return
 			}
-			if end, err := strconv.ParseInt(number, 10, 32); err != nil || !yield(int(end), name) {
+			end, err := strconv.ParseInt(number, 10, 32)
+			if err != nil {
+				return
+			}
+			if !yield(int(end), name) {
 				return
 			}
 		}

@@ -42,15 +42,31 @@ func ParseSagaOutline(data string) (o SagaOutline, ok bool) {
 	if json.Unmarshal([]byte(data), &found) != nil || found.Outline == nil {
 		return o, false
 	}
-	o = *found.Outline
-	n := len(o.States)
-	outside := func(place int) bool { return place < 0 || place >= n }
-	if n == 0 || len(o.Next) != n || len(o.Undo) != n ||
-		slices.ContainsFunc(o.Next, func(next []int) bool { return slices.ContainsFunc(next, outside) }) ||
-		slices.ContainsFunc(o.Undo, func(place int) bool { return place != -1 && outside(place) }) {
+	if !found.Outline.isValid() {
 		return SagaOutline{}, false
 	}
-	return o, true
+	return *found.Outline, true
+}
+
+// isValid reports whether the outline has at least one state, has an element of Next and Undo for each state, and
+// refers only to states that exist.
+func (o SagaOutline) isValid() bool {
+	n := len(o.States)
+	if n == 0 || len(o.Next) != n || len(o.Undo) != n {
+		return false
+	}
+	outOfRange := func(index int) bool { return index < 0 || index >= n }
+	for _, next := range o.Next {
+		if slices.ContainsFunc(next, outOfRange) {
+			return false
+		}
+	}
+	for _, undo := range o.Undo {
+		if undo != -1 && outOfRange(undo) {
+			return false
+		}
+	}
+	return true
 }
 
 // WholeSaga is the branch ID in a phase-two request that makes a saga engine continue or compensate a whole saga.

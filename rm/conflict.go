@@ -69,5 +69,8 @@ func (e *LockConflict) HeldBy(xid string) bool { return e.Holder == xid }
 // Is reports whether target is ErrLockConflict, or is ErrDeadlock and the conflict is a deadlock. It is called by
 // errors.Is.
 func (e *LockConflict) Is(target error) bool {
-	return target == ErrLockConflict || e.Deadlock && target == ErrDeadlock
+	if target == ErrLockConflict {
+		return true
+	}
+	return target == ErrDeadlock && e.Deadlock
 }

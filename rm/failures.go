@@ -61,7 +61,8 @@ func (a *attempt) watch(ctx context.Context) {
 		if a.timer == nil {
 			return
 		}
-		a.failures.Failed(ctx, a.resource, a.id(), "branch "+a.phase+" has not returned", a.attributes("after", time.Since(began).Round(time.Second))...)
+		elapsed := time.Since(began).Round(time.Second)
+		a.failures.Failed(ctx, a.resource, a.id(), "branch "+a.phase+" has not returned", a.attributes("after", elapsed)...)
 		a.timer.Reset(hangsAfter)
 	})
 }
@@ -86,7 +87,8 @@ func (a *attempt) done(ctx context.Context) {
 // log. A final failure gets its own warning. A saga that is still running is not a failure, and is logged only at debug
 // level.
 func (m *Manager) report(ctx context.Context, a *attempt, status protocol.BranchStatus, final bool, err error) {
-	message, attributes := "branch "+a.phase+" failed", a.attributes("status", status, "error", redact.Error(err))
+	message := "branch " + a.phase + " failed"
+	attributes := a.attributes("status", status, "error", redact.Error(err))
 	if p, ok := errors.AsType[*panicError](err); ok {
 		message = "resource panicked"
 		attributes = a.attributes("phase", a.phase, "panic", redact.Text(fmt.Sprint(p.value)), "stack", string(p.stack))

@@ -36,7 +36,11 @@ type resourceKey struct {
 // NewManager returns a Manager without resources. It logs failed phase-two requests to log, in summary if they keep
 // failing, and counts them in the metrics qiao.backlog.size and qiao.backlog.age.
 func NewManager(log *slog.Logger) *Manager {
-	return &Manager{log: log, failures: backlog.NewFailures(backlog.PhaseTwo, log, failureExpiry), resources: make(map[resourceKey]Resource)}
+	return &Manager{
+		log:       log,
+		failures:  backlog.NewFailures(backlog.PhaseTwo, log, failureExpiry),
+		resources: make(map[resourceKey]Resource),
+	}
 }
 
 // Close removes the failing branches from the metrics at once. Without it they expire within minutes.
@@ -105,10 +109,12 @@ func (m *Manager) DatabaseIDs(ids []string) []string {
 	defer m.mu.RUnlock()
 	all := make([]string, len(ids))
 	for key, r := range m.resources {
-		if teller, ok := r.(DatabaseTeller); ok {
-			if i := slices.Index(ids, key.id); i >= 0 {
-				all[i] = teller.DatabaseID()
-			}
+		identifier, ok := r.(DatabaseTeller)
+		if !ok {
+			continue
+		}
+		if i := slices.Index(ids, key.id); i >= 0 {
+			all[i] = identifier.DatabaseID()
 		}
 	}
 	return all
@@ -169,13 +175,14 @@ func (m *Manager) inquire(ctx context.Context, q ext.Inquiry) (report ext.Report
 			report = ext.Report{Error: fmt.Sprint("panic: ", v)}
 		}
 	}()
-	r, _ := m.find(q.Type, q.Resource)
-	if r, ok := r.(ext.Responder); ok {
-		var err error
-		report, err = r.Inquire(ctx, q.XID)
-		if err != nil {
-			report.Error = errdoc.Strip(err.Error())
-		}
+	r, _ := m.find(q.Type, q.Resource) // r is nil if the resource is not in this process
+	responder, ok := r.(ext.Responder)
+	if !ok {
+		return ext.Report{}
+	}
+	report, err := responder.Inquire(ctx, q.XID)
+	if err != nil {
+		report.Error = errdoc.Strip(err.Error())
 	}
 	return report
 }
@@ -223,30 +230,45 @@ func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) p
 	}
 	status, err := m.call(&a.missing, p, o)
 	a.stopWatching()
-	switch {
-	case err == nil && status == p.done, err == nil && o.Type == protocol.TypeSaga && status != protocol.BranchUnknown:
-		// Any status is valid for a saga: a commit request may end in compensation, and a rollback request in success.
+
+	// Any known status is valid for a saga: a commit request may end in compensation, and a rollback request in
+	// success.
+	isSaga := o.Type == protocol.TypeSaga
+	validStatus := status == p.done || (isSaga && status != protocol.BranchUnknown)
+	if err == nil && validStatus {
 		answer.Status = status
 		if a.missing.Marked() {
 			answer.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
 		}
 		a.done(ctx)
 		return answer
-	case err == nil:
+	}
+
+	if err == nil {
 		err = fmt.Errorf("the resource answered %s to %s", status, p.name)
 	}
-	code := p.unretryableCode
-	if status != p.unretryable {
-		code = p.retryableCode
-		drivenByClient := o.Type == protocol.TypeSaga && status != p.done && status != protocol.BranchUnknown
-		if status != p.notFound && !drivenByClient {
-			status = p.retryable
-		}
+	status = p.failureStatus(status, isSaga)
+	final := status == p.unretryable
+	code := p.retryableCode
+	if final {
+		code = p.unretryableCode
 	}
-	m.report(ctx, a, status, status == p.unretryable, err)
+	m.report(ctx, a, status, final, err)
 	answer.TxResult = protocol.Failure(code, rowdiff.Message(err))
 	answer.Status = status
 	return answer
+}
+
+// failureStatus returns the status of the response to a failed request, given the status that the resource
+// returned.
+func (p phase) failureStatus(status protocol.BranchStatus, isSaga bool) protocol.BranchStatus {
+	switch {
+	case status == p.unretryable, status == p.notFound:
+		return status
+	case isSaga && status != p.done && status != protocol.BranchUnknown:
+		return status // the application drives a saga, so the saga chooses its own status
+	}
+	return p.retryable
 }
 
 // call finds the resource and calls its Commit or Rollback. A panic in the resource is returned as a retryable failure,
@@ -259,7 +281,8 @@ func (m *Manager) call(ctx context.Context, p phase, o protocol.BranchOrder) (st
 	defer func() {
 		if v := recover(); v != nil {
 			status = p.retryable
-			err = &panicError{fmt.Errorf("%s of resource %q panicked: %v", p.name, protocol.HideCredentials(o.ResourceID), v), v, debug.Stack()}
+			panicked := fmt.Errorf("%s of resource %q panicked: %v", p.name, protocol.HideCredentials(o.ResourceID), v)
+			err = &panicError{error: panicked, value: v, stack: debug.Stack()}
 		}
 	}()
 	return p.call(r, ctx, Branch{
@@ -273,8 +296,11 @@ func (m *Manager) call(ctx context.Context, p phase, o protocol.BranchOrder) (st
 // org.apache.seata.core.rpc.netty.ChannelManager).
 func (m *Manager) deleteUndo(ctx context.Context, o *protocol.UndoLogDelete) (err error) {
 	r, err := m.find(o.Type, o.ResourceID)
+	if err != nil {
+		return nil // the resource is not in this process
+	}
 	cleaner, ok := r.(UndoCleaner)
-	if err != nil || !ok || o.SaveDays < 0 {
+	if !ok || o.SaveDays < 0 {
 		return nil
 	}
 	defer func() {

@@ -291,10 +291,10 @@ func TestBranchesAskForOneVersion(t *testing.T) {
 							return nil
 						})
 					}
-					err = g.Wait()
-					if err == nil {
-						_, err = saga.Await[int](c, "paid", 0)
+					if err := g.Wait(); err != nil {
+						return versions, err
 					}
+					_, err = saga.Await[int](c, "paid", 0)
 					return versions, err
 				})
 				require.NoError(t, e.Register(t.Context(), flow))

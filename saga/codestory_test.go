@@ -138,10 +138,10 @@ func (s *codeteller) tell(t *testing.T, d *datadriven.TestData) string {
 		_, err = s.engine.Compensate(ctx, s.last, nil)
 	case "wait":
 		got, waitErr := s.engine.Wait(ctx, s.last)
-		err = waitErr
-		if err == nil {
-			_, err = s.world.flows[got.Machine].Result(ctx, s.engine, s.last)
+		if waitErr != nil {
+			return s.show(waitErr)
 		}
+		_, err = s.world.flows[got.Machine].Result(ctx, s.engine, s.last)
 	case "get":
 	default:
 		t.Fatalf("unknown command %s", d.Cmd)

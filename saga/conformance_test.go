@@ -38,9 +38,12 @@ func TestSeataMachinesAreRead(t *testing.T) {
 	}
 	read := 0
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".json") || !strings.Contains(path, "statelang") && !strings.HasSuffix(path, "public/test.json") ||
-			strings.Contains(path, "node_modules") {
+		if err != nil {
 			return err
+		}
+		inMachineLocation := strings.Contains(path, "statelang") || strings.HasSuffix(path, "public/test.json")
+		if !strings.HasSuffix(path, ".json") || !inMachineLocation || strings.Contains(path, "node_modules") {
+			return nil
 		}
 		text, err := os.ReadFile(path)
 		if err != nil {

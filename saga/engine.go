@@ -43,20 +43,26 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 // canRun reports whether this process can run sagas of the definition with the given ID. The definition must belong to
 // the engine's tenant, and its code or services must be registered.
 func (e *Engine) canRun(ctx context.Context, id string) bool {
-	d, err := e.driver.Definition(ctx, id)
-	switch {
-	case err != nil:
-	case d.Tenant != e.driver.Tenant:
-		err = fmt.Errorf("it is of the tenant %s", d.Tenant)
-	case d.Type == sagalog.Code:
-		err = e.code.Able(d)
-	default:
-		err = e.states.Able(ctx, d)
-	}
-	if err != nil {
+	if err := e.checkCanRun(ctx, id); err != nil {
 		e.driver.Logger.Debug("saga: this process cannot run a saga of a dead node, and leaves it to others", "definition", id, "error", err)
+		return false
 	}
-	return err == nil
+	return true
+}
+
+// checkCanRun returns the reason why this process cannot run sagas of the definition, or nil if it can.
+func (e *Engine) checkCanRun(ctx context.Context, definitionID string) error {
+	d, err := e.driver.Definition(ctx, definitionID)
+	if err != nil {
+		return err
+	}
+	if d.Tenant != e.driver.Tenant {
+		return fmt.Errorf("it is of the tenant %s", d.Tenant)
+	}
+	if d.Type == sagalog.Code {
+		return e.code.Able(d)
+	}
+	return e.states.Able(ctx, d)
 }
 
 // engines implements driver.Engines and driver.FollowUps. The driver calls it to act on notices, which are tasks stored
@@ -75,10 +81,12 @@ func (n engines) RetryUndo(ctx context.Context, log *machine.Log) error {
 	if err != nil {
 		return err
 	}
-	if seen.Compensation == "" {
+	if seen.Compensation == "" { // the saga itself was not undone, so only its steps in doubt need a retry
 		return n.e.code.RetryInDoubt(ctx, seen)
 	}
-	_, err = n.e.undoHere(ctx, seen.ID, d, nil, func(i *machine.Instance) bool { return i.Updated.Equal(seen.Updated) })
+	// Retry the compensation only if the saga has not been updated since log was read.
+	isUnchanged := func(i *machine.Instance) bool { return i.Updated.Equal(seen.Updated) }
+	_, err = n.e.undoHere(ctx, seen.ID, d, nil, isUnchanged)
 	return err
 }
 
@@ -88,9 +96,10 @@ func (n engines) CheckSignals(ctx context.Context, i *machine.Instance, notice m
 
 func (n engines) Undo(ctx context.Context, request machine.Notice) error {
 	_, d, err := n.e.driver.Load(ctx, request.Instance)
-	if err == nil {
-		_, err = n.e.carryOut(ctx, request.Instance, d, request.Kind)
+	if err != nil {
+		return err
 	}
+	_, err = n.e.carryOut(ctx, request.Instance, d, request.Kind)
 	return err
 }
 
@@ -211,10 +220,13 @@ func (e *Engine) Wait(ctx context.Context, id string) (*Saga, error) {
 		return nil, err
 	}
 	s, err := e.Get(ctx, id)
-	if err == nil && s.Running {
+	if err != nil {
+		return s, err
+	}
+	if s.Running {
 		return nil, e.driver.Explain(id, fmt.Errorf("saga %s: %w, in another process or in one that was stopped", id, ErrRunning))
 	}
-	return s, err
+	return s, nil
 }
 
 // awaitEnd is like Wait, but also waits for a saga that runs in another process or moves between processes.
@@ -222,8 +234,11 @@ func (e *Engine) awaitEnd(ctx context.Context, id string) (*Saga, error) {
 	_ = e.driver.Ended(ctx, id) // Ignore the error: a saga that has stopped here before its end continues in another process.
 	for {
 		s, err := e.Get(ctx, id)
-		if err != nil || !s.Running {
+		if err != nil {
 			return s, err
+		}
+		if !s.Running {
+			return s, nil
 		}
 		if err := e.driver.AwaitEnd(ctx, id); err != nil {
 			return nil, err

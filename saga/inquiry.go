@@ -33,9 +33,14 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 	default:
 		report, err = r.e.states.Inquire(ctx, log, d)
 	}
-	if err != nil || !report.Step.Nested {
+	if err != nil {
 		return report, err
 	}
+	if !report.Step.Nested {
+		return report, nil
+	}
+
+	// The step is a nested saga, so report the step inside it that an operator would have to resolve.
 	step := &report.Step
 	inner, err := r.inquireNested(ctx, &machine.Row{InstanceID: id, ID: step.Branch})
 	if inner.Step.Key == "" || inner.Step.Undo != step.Undo {
@@ -52,8 +57,11 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 // inquireNested reports on the nested saga that step has started. The report is empty if there is no such saga.
 func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Report, error) {
 	ids, err := r.e.driver.Store.Children(ctx, driver.ChildOf(step))
-	if err != nil || len(ids) == 0 {
+	if err != nil {
 		return ext.Report{}, err
+	}
+	if len(ids) == 0 {
+		return ext.Report{}, nil
 	}
 	return r.Inquire(ctx, ids[0])
 }
@@ -61,7 +69,10 @@ func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Rep
 // advances reports whether a saga is running forward and has completed a step since it was last started or resumed.
 func advances(log *machine.Log) bool {
 	i := log.Instance
-	return i.Live && i.Compensation == "" && slices.ContainsFunc(log.Rows, func(r *machine.Row) bool {
+	if !i.Live || i.Compensation != "" {
+		return false
+	}
+	return slices.ContainsFunc(log.Rows, func(r *machine.Row) bool {
 		return r.Status == machine.Succeeded && r.Ended.After(i.Updated)
 	})
 }

@@ -42,8 +42,11 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 	if err != nil {
 		return protocol.BranchPhaseTwoCommitFailedRetryable, err
 	}
+
+	// If an operator has done a step by hand, the step's result follows the first line of the application data.
+	_, result, _ := strings.Cut(b.ApplicationData, "\n")
 	var saga *Saga
-	switch _, result, _ := strings.Cut(b.ApplicationData, "\n"); {
+	switch {
 	case b.ID == protocol.WholeSaga:
 		saga, err = r.forward(ctx, b.XID, d)
 	case d.Type == sagalog.Code:
@@ -94,29 +97,35 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 	if err != nil {
 		return protocol.BranchPhaseTwoRollbackFailedRetryable, err
 	}
+
 	timedOut := b.ApplicationData == protocol.StatusTimeoutRollbacking.String() ||
 		b.ApplicationData == protocol.StatusTimeoutRollbackRetrying.String()
-	if d.RecoverStrategy == string(statelang.Forward) && timedOut && b.ID == protocol.WholeSaga {
-		return protocol.BranchPhaseTwoCommitFailedRetryable, nil
-	}
 	kind := machine.UndoRequested
 	if timedOut && b.ID == protocol.WholeSaga {
+		if d.RecoverStrategy == string(statelang.Forward) {
+			return protocol.BranchPhaseTwoCommitFailedRetryable, nil
+		}
 		if err := r.e.checkDeadline(log.Instance, d); err != nil {
 			return protocol.BranchPhaseTwoRollbackFailedRetryable, err
 		}
 		kind = machine.TimedOut
 	}
+
 	var saga *Saga
-	switch done := strconv.FormatInt(b.ID, 10); {
+	resolvedStep := strconv.FormatInt(b.ID, 10) // the step that an operator has undone by hand, unless the ID is WholeSaga
+	switch {
 	case b.ID == protocol.WholeSaga:
 		saga, err = r.e.undo(ctx, log, d, kind)
 	case d.Type == sagalog.Code:
-		saga, err = r.e.code.CompensateExcept(ctx, b.XID, done)
+		saga, err = r.e.code.CompensateExcept(ctx, b.XID, resolvedStep)
 	default:
-		saga, err = r.e.states.CompensateExcept(ctx, b.XID, done)
+		saga, err = r.e.states.CompensateExcept(ctx, b.XID, resolvedStep)
+	}
+
+	if !isLogged(saga, err) {
+		return protocol.BranchPhaseTwoRollbackFailedRetryable, failureReason(err, saga)
 	}
 	switch {
-	case !isLogged(saga, err):
 	case saga.Compensation == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked, nil
 	case saga.Compensation == "" && saga.Status == machine.Succeeded:
@@ -139,8 +148,11 @@ func isLogged(s *Saga, err error) bool {
 // failureReason returns err if it is not nil. Otherwise it returns the saga's failed compensation or its failure as an
 // error, or nil if there is neither.
 func failureReason(err error, s *Saga) error {
-	if err != nil || s == nil {
+	if err != nil {
 		return err
+	}
+	if s == nil {
+		return nil
 	}
 	if text := driver.NotUndone(s.States); text != "" {
 		return errors.New(text)

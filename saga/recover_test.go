@@ -92,12 +92,15 @@ func openJourney(ctx context.Context, store sagalog.Store, journal, last string,
 			return map[string]any{"name": name}, note(ctx, name)
 		}),
 		e.Func("s", "refuse", func(ctx context.Context, name string) error { return errors.Join(note(ctx, name), errFull) }))
+	if err != nil {
+		return e, err
+	}
 	for _, text := range []string{inner, fmt.Sprintf(journey, last)} {
-		if err == nil {
-			_, err = e.Define(ctx, []byte(text))
+		if _, err := e.Define(ctx, []byte(text)); err != nil {
+			return e, err
 		}
 	}
-	return e, err
+	return e, nil
 }
 
 var errFull = errors.New("the last leg is full")

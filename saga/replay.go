@@ -35,13 +35,11 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 	var failures []error
 	for _, id := range ids {
 		log, d, err := e.driver.Load(ctx, id)
-		switch app := e.driver.Application; {
+		switch {
 		case ctx.Err() != nil:
 			return checked, errors.Join(append(failures, context.Cause(ctx))...)
-		case err != nil:
-		case all && (d.Tenant != e.driver.Tenant || app != "" && !strings.HasPrefix(app, d.App) && !e.canRun(ctx, d.ID)):
-			// Another tenant's or application's saga. d.App is compared as a prefix, because its column may have
-			// truncated it.
+		case err != nil: // a saga that cannot be loaded counts as a failed check
+		case all && e.isForeign(ctx, d):
 			continue
 		case d.Type == sagalog.Code:
 			err = e.code.Check(ctx, log, d)
@@ -52,4 +50,16 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 		failures = append(failures, err)
 	}
 	return checked, errors.Join(failures...)
+}
+
+// isForeign reports whether a definition belongs to another tenant, or to another application whose sagas this engine
+// cannot run.
+func (e *Engine) isForeign(ctx context.Context, d sagalog.Definition) bool {
+	if d.Tenant != e.driver.Tenant {
+		return true
+	}
+	// d.App is compared as a prefix, because its column may have truncated it.
+	app := e.driver.Application
+	isOtherApp := app != "" && !strings.HasPrefix(app, d.App)
+	return isOtherApp && !e.canRun(ctx, d.ID)
 }

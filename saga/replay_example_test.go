@@ -15,10 +15,10 @@ func ExampleEngine_Replay() {
 	store := sagalog.NewMemory() // in your test: sagalog.Snapshot(ctx, sagalog.Config{DB: db})
 	open := func(flow saga.Registrable) *saga.Engine {
 		engine, err := saga.Open(ctx, saga.Config{Store: store})
-		if err == nil {
-			err = engine.Register(ctx, flow)
-		}
 		if err != nil {
+			log.Fatal(err)
+		}
+		if err := engine.Register(ctx, flow); err != nil {
 			log.Fatal(err)
 		}
 		return engine

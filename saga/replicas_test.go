@@ -122,12 +122,13 @@ func (f *fleet) open(node string) *replica {
 	ship := func(context.Context) (int, error) { return 0, f.call("ship") }
 	recall := func(context.Context, int) error { return f.call("recall") }
 	r.order = saga.Code("order", "1", func(c *saga.Context, waits bool) (int, error) {
-		_, err := saga.Step(c, "charge", charge, refund)
-		if err == nil && waits {
-			_, err = saga.Await[int](c, "packed", 0)
-		}
-		if err != nil {
+		if _, err := saga.Step(c, "charge", charge, refund); err != nil {
 			return 0, err
+		}
+		if waits {
+			if _, err := saga.Await[int](c, "packed", 0); err != nil {
+				return 0, err
+			}
 		}
 		return saga.Step(c, "ship", ship, recall)
 	})

@@ -48,11 +48,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 	wait, stop := context.WithTimeout(ctx, undoWait)
 	defer stop()
 	for e.driver.AwaitEnd(wait, id) == nil {
-		s, err = e.Get(ctx, id)
-		if err == nil && (s.Running || s.Compensation == "") {
-			// The run ended before it saw the request, so undo the saga from here.
-			s, err = e.carryOut(ctx, id, d, machine.UndoRequested)
-		}
+		s, err = e.ensureUndone(ctx, id, d)
 		if isLogged(s, err) {
 			return s, err
 		}
@@ -64,6 +60,19 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 		return nil, requested
 	}
 	return nil, errors.Join(undoPending{requested}, context.Cause(ctx))
+}
+
+// ensureUndone returns the saga if its last run has ended with a compensation. Otherwise that run ended before it saw
+// the undo request, so ensureUndone executes the request in this process.
+func (e *Engine) ensureUndone(ctx context.Context, id string, d sagalog.Definition) (*Saga, error) {
+	s, err := e.Get(ctx, id)
+	if err != nil {
+		return s, err
+	}
+	if s.Running || s.Compensation == "" {
+		return e.carryOut(ctx, id, d, machine.UndoRequested)
+	}
+	return s, nil
 }
 
 // undoPending is the error that Compensate returns when its undo request is stored but not yet carried out. It hides
@@ -88,7 +97,7 @@ func (e *Engine) StopRetries(ctx context.Context, id string) (stopped bool, err 
 	if ok {
 		return store.StopRetries(ctx, id)
 	}
-	if _, retries := e.driver.Store.(sagalog.NoticeBoard); retries {
+	if _, hasRetries := e.driver.Store.(sagalog.NoticeBoard); hasRetries {
 		return false, fmt.Errorf("saga: a %T cannot stop retries; it must implement sagalog.RetryStopper", e.driver.Store)
 	}
 	// A store without notices never schedules retries, so only check that the saga exists.
@@ -99,13 +108,20 @@ func (e *Engine) StopRetries(ctx context.Context, id string) (stopped bool, err 
 // undo compensates a saga, or stores a request for its current run to do so. In the second case the error wraps
 // ErrUndoRequested. It also wraps ErrRunning, so that a coordinator's request is not treated as failed.
 func (e *Engine) undo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
-	const attempts, pause = 20, 50 * time.Millisecond
+	const (
+		maxAttempts = 20
+		retryDelay  = 50 * time.Millisecond
+	)
 	for attempt := 1; ; attempt++ {
 		s, err := e.tryUndo(ctx, log, d, kind)
-		// The saga had ended, but another caller is restarting it. The log accepts an undo request only once that
-		// restart is written, so reload and retry.
-		overtaken := s == nil && !log.Instance.Live && (errors.Is(err, ErrRunning) || errors.Is(err, sagalog.ErrTaken))
-		if !overtaken || attempt == attempts || !driver.Sleep(ctx, pause) {
+		// If the saga had ended but is now busy, another caller is restarting it. The log accepts an undo request only
+		// once that restart is written, so reload and retry.
+		busy := errors.Is(err, ErrRunning) || errors.Is(err, sagalog.ErrTaken)
+		restartInProgress := s == nil && !log.Instance.Live && busy
+		if !restartInProgress || attempt == maxAttempts {
+			return s, err
+		}
+		if !driver.Sleep(ctx, retryDelay) {
 			return s, err
 		}
 		log, _, err = e.driver.Load(ctx, log.Instance.ID)
@@ -148,8 +164,12 @@ func (e *Engine) requestUndo(ctx context.Context, log *machine.Log, d sagalog.De
 		return false, nil
 	case d.Type != sagalog.Code:
 		// If the state machine cannot be undone, it is better to let it finish than to stop it halfway.
-		if undoable, err := e.states.Undoable(log, d); err != nil || !undoable {
+		undoable, err := e.states.Undoable(log, d)
+		if err != nil {
 			return false, err
+		}
+		if !undoable {
+			return false, nil
 		}
 	}
 	return e.driver.RequestUndo(ctx, log.Instance, kind)
@@ -186,7 +206,8 @@ func (e *Engine) checkDeadline(i *machine.Instance, d sagalog.Definition) error 
 	if d.Type == sagalog.Code {
 		timeout = e.code.TimeoutOf(d)
 	}
-	if deadline := i.Started.Add(timeout); i.Live && timeout > seataTimeout && time.Now().Before(deadline) {
+	deadline := i.Started.Add(timeout)
+	if i.Live && timeout > seataTimeout && time.Now().Before(deadline) {
 		return fmt.Errorf("saga %s: %w, and has time until %s", i.ID, ErrRunning, deadline.Format(time.RFC3339))
 	}
 	return nil

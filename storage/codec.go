@@ -90,7 +90,9 @@ func AppendBatch(dst []byte, b *Batch) []byte {
 		dst = binary.AppendUvarint(dst, b.Resume)
 	}
 	for _, n := range b.Notes {
-		dst = appendText(appendText(appendText(dst, n.Kind), n.Key), n.Value)
+		dst = appendText(dst, n.Kind)
+		dst = appendText(dst, n.Key)
+		dst = appendText(dst, n.Value)
 	}
 	return dst
 }
@@ -205,7 +207,8 @@ func appendName(dst []byte, g *Global) []byte {
 	}
 	pairs := strings.TrimPrefix(string(g.Labels), labelsPrefix)
 	dst = binary.AppendUvarint(dst, uint64(len(g.Name)+len(labelsSeparator)+len(pairs)))
-	dst = append(append(dst, g.Name...), labelsSeparator...)
+	dst = append(dst, g.Name...)
+	dst = append(dst, labelsSeparator...)
 	return append(dst, pairs...)
 }
 

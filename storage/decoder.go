@@ -44,7 +44,10 @@ func (d *decoder) checkVersion(version byte, branches []Branch) {
 }
 
 func (d *decoder) byte() byte {
-	if d.err != nil || d.pos == len(d.data) {
+	if d.err != nil {
+		return 0
+	}
+	if d.pos == len(d.data) {
 		d.fail("end of data")
 		return 0
 	}
@@ -69,7 +72,9 @@ func (d *decoder) uvarint() uint64 {
 		if d.err != nil {
 			return 0
 		}
-		if (shift == 63 && b > 1) || (shift > 0 && b == 0) {
+		overflows := shift == 63 && b > 1
+		padded := shift > 0 && b == 0
+		if overflows || padded {
 			d.fail("number too long")
 			return 0
 		}

@@ -19,7 +19,12 @@ func LastOfWorker(id int64) int64 { return id | sequence }
 //
 // A node that starts above the latest sequence number of all nodes cannot reuse any of its own earlier ids.
 func LaterID(a, b int64) int64 {
-	if x, y := a&sequence, b&sequence; x > y || x == y && a > b {
+	seqA := a & sequence
+	seqB := b & sequence
+	if seqA == seqB {
+		return max(a, b)
+	}
+	if seqA > seqB {
 		return a
 	}
 	return b
@@ -44,6 +49,7 @@ const clockTolerance = 30 * 24 * time.Hour
 // The bound holds because no node generates more than 4096 ids per millisecond, and each node starts either at
 // SequenceAt or just above the latest id.
 func SequenceSince(last int64, at, now time.Time) int64 {
-	since := max(now.Sub(at), 0) + clockTolerance
-	return max(last&sequence, SequenceAt(now)) + since.Milliseconds()<<idsPerMilliBits
+	elapsed := max(now.Sub(at), 0) + clockTolerance
+	maxGenerated := elapsed.Milliseconds() << idsPerMilliBits
+	return max(last&sequence, SequenceAt(now)) + maxGenerated
 }

@@ -37,14 +37,20 @@ func (c Claim) Name() string { return hex.EncodeToString(c.Key[:]) }
 // ParseClaim decodes the result of [Claim.String].
 func ParseClaim(text string) (c Claim, ok bool) {
 	parts := strings.SplitN(text, ".", 4)
-	if len(parts) != 4 || len(parts[1]) != 2*len(c.Key) || len(parts[2]) != 2*len(c.Digest) {
+	if len(parts) != 4 {
 		return c, false
 	}
-	at, err1 := strconv.ParseInt(parts[0], 10, 64)
-	_, err2 := hex.Decode(c.Key[:], []byte(parts[1]))
-	_, err3 := hex.Decode(c.Digest[:], []byte(parts[2]))
-	c.ExpiresAt, c.XID = at, strings.Clone(parts[3])
-	return c, err1 == nil && err2 == nil && err3 == nil
+	expiry, key, digest, xid := parts[0], parts[1], parts[2], parts[3]
+	if len(key) != hex.EncodedLen(len(c.Key)) || len(digest) != hex.EncodedLen(len(c.Digest)) {
+		return c, false
+	}
+
+	expiresAt, expiryErr := strconv.ParseInt(expiry, 10, 64)
+	_, keyErr := hex.Decode(c.Key[:], []byte(key))
+	_, digestErr := hex.Decode(c.Digest[:], []byte(digest))
+	c.ExpiresAt = expiresAt
+	c.XID = strings.Clone(xid)
+	return c, expiryErr == nil && keyErr == nil && digestErr == nil
 }
 
 // Claim returns the claim in b, and reports whether b begins a transaction that has one. A transaction that is copied

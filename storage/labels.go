@@ -52,7 +52,8 @@ const (
 // ParseLabels returns the labels in a stored string. It returns no labels if the string is not in their format, because
 // another program wrote it.
 func ParseLabels(text string) Labels {
-	if !strings.HasPrefix(text, labelsPrefix) || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	notVisibleASCII := func(r rune) bool { return r <= ' ' || r > '~' }
+	if !strings.HasPrefix(text, labelsPrefix) || strings.ContainsFunc(text, notVisibleASCII) {
 		return ""
 	}
 	return Labels(text)
@@ -109,7 +110,9 @@ func (l Labels) Truncate(limit int) Labels {
 	if len(l) <= limit {
 		return l
 	}
-	if escape := strings.LastIndexByte(string(l[:limit]), '%'); escape >= 0 && escape+len("%00") > limit {
+	// Do not cut in the middle of an escape sequence such as "%20".
+	escape := strings.LastIndexByte(string(l[:limit]), '%')
+	if escape >= 0 && escape+len("%00") > limit {
 		limit = escape
 	}
 	return ParseLabels(string(l[:limit]))

@@ -93,9 +93,12 @@ func EachRow(lockKey string, f func(table, pk string) error) error {
 func EachRowAt(lockKey string, f func(table, pk string, at int) error) error {
 	table := ""
 	known := false
-	for end := -1; end < len(lockKey)-1; {
-		group, _, _ := cut(lockKey[end+1:], ';')
-		end += 1 + len(group)
+	for start := 0; start < len(lockKey); {
+		// A group is the text up to the next semicolon, usually "table:pk,pk".
+		group, _, _ := cut(lockKey[start:], ';')
+		end := start + len(group)
+		start = end + 1
+
 		pks := group
 		if name, rest, ok := cut(group, ':'); ok {
 			table = name
@@ -132,7 +135,11 @@ func cut(s string, separator byte) (before, after string, found bool) {
 // isBlank reports whether s is empty or only white space. It checks the first byte first, which settles the question
 // for nearly every primary key.
 func isBlank(s string) bool {
-	return s == "" || (s[0] <= ' ' || s[0] >= utf8.RuneSelf) && strings.TrimSpace(s) == ""
+	if s == "" {
+		return true
+	}
+	mayStartWithSpace := s[0] <= ' ' || s[0] >= utf8.RuneSelf
+	return mayStartWithSpace && strings.TrimSpace(s) == ""
 }
 
 // fewRows is the number of rows up to which a linear search for duplicates is cheaper than a map.
@@ -141,11 +148,15 @@ const fewRows = 8
 // rowCollector builds the result of RowKeys. All keys are slices of one string, to save allocations. That suits the
 // usual case: nearly every branch has one or two rows, and the store keeps each key for as long as its lock.
 type rowCollector struct {
+	resource string
+	// rows is the number of rows, including duplicates, and size is the total size of their keys in bytes. Both are set
+	// by measure.
 	rows, size int
-	resource   string
-	text       strings.Builder
-	keys       []RowKey
-	seen       map[RowKey]struct{}
+	// text holds the bytes of all keys.
+	text strings.Builder
+	keys []RowKey
+	// seen is the set of keys. It is nil if there are at most fewRows rows.
+	seen map[RowKey]struct{}
 }
 
 // measure counts the rows and the total size of their keys. It returns an error if the lock key is malformed or exceeds

@@ -23,8 +23,11 @@ func (b *Branch) Shares() bool { return b.Shared > 0 || b.Groups != "" }
 // SharedAt reports whether the row at the given offset in b.LockKey is locked in shared mode, and returns its lock
 // group. The rows in the prefix of length b.Shared are in the unnamed group "".
 func (b *Branch) SharedAt(offset int) (group string, shared bool) {
-	if offset < b.Shared || b.Groups == "" {
-		return "", offset < b.Shared
+	if offset < b.Shared {
+		return "", true
+	}
+	if b.Groups == "" {
+		return "", false
 	}
 	for end, name := range b.Groups.All() {
 		if offset < end {

@@ -38,11 +38,12 @@ func (b *Branch) Service() string {
 func (s *State) Participants() string {
 	all := s.Global.Labels.Get(LabelParticipants)
 	add := func(name string) {
-		switch {
-		case name == "" || name == s.Global.ApplicationID || hasField(all, name):
-		case all == "":
+		if name == "" || name == s.Global.ApplicationID || hasField(all, name) {
+			return
+		}
+		if all == "" {
 			all = name
-		default:
+		} else {
 			all += ":" + name
 		}
 	}

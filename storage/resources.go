@@ -18,7 +18,8 @@ const (
 // resourceTag returns a short hash of a resource id. It hashes the id without its credentials, because operators see
 // and search for that form.
 func resourceTag(id string) string {
-	return strconv.FormatUint(uint64(crc32.ChecksumIEEE([]byte(protocol.HideCredentials(id)))), 36) + "."
+	checksum := crc32.ChecksumIEEE([]byte(protocol.HideCredentials(id)))
+	return strconv.FormatUint(uint64(checksum), 36) + "."
 }
 
 // WithResources returns l with LabelResources set to the hashes of the branches' resources. It returns l unchanged if

@@ -166,9 +166,13 @@ func (b *Batch) Contradicts(s *State) bool {
 	if b.from == nil || b.from.Revision != s.Revision {
 		return false
 	}
-	return b.from.Global.Status != s.Global.Status || !slices.EqualFunc(b.from.Branches, s.Branches, func(x, y Branch) bool {
+	if b.from.Global.Status != s.Global.Status {
+		return true
+	}
+	sameBranch := func(x, y Branch) bool {
 		return x.ID == y.ID && x.Status == y.Status && x.ApplicationData == y.ApplicationData
-	})
+	}
+	return !slices.EqualFunc(b.from.Branches, s.Branches, sameBranch)
 }
 
 // LeadsTo records the state that results from b, so that [State.After] need not compute it again. next must be the
@@ -203,7 +207,8 @@ func (b *Batch) Then(next *Batch) *Batch {
 // A note that was split from a transaction's Batch has a nonzero Revision. This tells the store to write the note only
 // if the transaction's Batch was applied.
 func (b *Batch) Parts() []*Batch {
-	if len(b.Notes) == 0 || b.XID == "" && len(b.Notes) == 1 {
+	isSingleNote := b.XID == "" && len(b.Notes) == 1
+	if len(b.Notes) == 0 || isSingleNote {
 		return []*Batch{b}
 	}
 	var parts []*Batch
@@ -290,7 +295,11 @@ func (s *State) apply(b *Batch) (*State, error) {
 // If [Batch.LeadsTo] has recorded the result, After returns it without computing it again. That is valid because a
 // transaction has only one state at each revision.
 func (s *State) After(b *Batch) (*State, error) {
-	if b.next != nil && !s.Finished() && s.Revision == b.Revision && (s.Revision == 0 || s.XID == b.XID) {
+	if b.next == nil || s.Finished() {
+		return s.apply(b)
+	}
+	sameTransaction := s.Revision == 0 || s.XID == b.XID
+	if sameTransaction && s.Revision == b.Revision {
 		return b.next, nil
 	}
 	return s.apply(b)
@@ -298,13 +307,16 @@ func (s *State) After(b *Batch) (*State, error) {
 
 // branches returns the list of branches after b. It never modifies old.
 func (b *Batch) branches(old []Branch) ([]Branch, error) {
-	if len(b.Add)+len(b.Change)+len(b.Unlock) == 0 && !b.UnlockAll {
+	onlyRemoves := len(b.Add)+len(b.Change)+len(b.Unlock) == 0 && !b.UnlockAll
+	if onlyRemoves {
 		if rest, ok := trimBranches(old, b.Remove); ok {
 			return rest, nil
 		}
 	}
+
 	branches := make([]Branch, 0, len(old)+len(b.Add))
-	branches = append(append(branches, old...), b.Add...)
+	branches = append(branches, old...)
+	branches = append(branches, b.Add...)
 	find := func(id int64) (int, error) {
 		i := slices.IndexFunc(branches, func(x Branch) bool { return x.ID == id })
 		if i < 0 {
@@ -360,7 +372,8 @@ func (b *Batch) branches(old []Branch) ([]Branch, error) {
 // must remain.
 func trimBranches(branches []Branch, ids []int64) ([]Branch, bool) {
 	for _, id := range ids {
-		switch last := len(branches) - 1; {
+		last := len(branches) - 1
+		switch {
 		case last > 0 && branches[0].ID == id:
 			branches = branches[1:]
 		case last > 0 && branches[last].ID == id:

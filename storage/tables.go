@@ -22,8 +22,8 @@ func CheckTables(ctx context.Context, s Store, xid, resource string, tables []st
 	}
 	var held *LockHeld
 	err := s.ScanLocks(ctx, func(row RowKey, l Lock) bool {
-		at, table, _ := row.Split()
-		if l.XID != xid && at == resource && slices.Contains(wanted, lastName(table)) {
+		rowResource, table, _ := row.Split()
+		if l.XID != xid && rowResource == resource && slices.Contains(wanted, lastName(table)) {
 			held = &LockHeld{Key: row, Holder: l}
 		}
 		return held == nil
@@ -36,5 +36,6 @@ func CheckTables(ctx context.Context, s Store, xid, resource string, tables []st
 
 // lastName returns a table's name in lower case, without its schema and quotes.
 func lastName(table string) string {
-	return strings.ToLower(strings.Trim(table[strings.LastIndexByte(table, '.')+1:], "`\""))
+	name := table[strings.LastIndexByte(table, '.')+1:]
+	return strings.ToLower(strings.Trim(name, "`\""))
 }

@@ -69,8 +69,10 @@ func (t *Tx) newCheck() *txlabel.Check {
 // returns outcome unchanged. It also logs every mismatch, and reports a checked commit that was not compared.
 func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome error) error {
 	found := ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch, BusinessKey: t.key, Call: check.Call}
+	refusedForMismatch := check.Mismatch != "" && check.Checked && outcome != nil
+	committedUncompared := outcome == nil && check.Checked && check.Answered && !check.Compared
 	switch {
-	case check.Mismatch != "" && check.Checked && outcome != nil:
+	case refusedForMismatch:
 		found.Kind = check.Kind.WhenRefused()
 		hazard.Log(ctx, found)
 		t.mu.Lock()
@@ -80,7 +82,7 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 	case check.Mismatch != "":
 		t.commitReported.Store(true)
 		hazard.Log(ctx, found)
-	case check.Checked && check.Answered && !check.Compared && outcome == nil:
+	case committedUncompared:
 		found.Kind = ext.HazardUnchecked
 		found.Cause = "an older node has committed the transaction without comparing its receipt"
 		hazard.Report(ctx, found)

@@ -45,15 +45,18 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 			return t.rollbackInstead(ctx, err)
 		}
 	}
+
 	err := request(ctx)
 	if outcome, ok := errors.AsType[*Outcome](err); ok && errors.Is(outcome, ErrRolledBack) {
 		t.confirm(rollbackConfirmed, outcome.Status)
 	}
-	if errors.Is(err, ErrUnavailable) && !t.commitSent() {
+	certainlyNotCarriedOut := errors.Is(err, ErrUnavailable) && !t.commitSent()
+	if certainlyNotCarriedOut {
 		t.unprepare()
 	} else {
 		t.end()
 	}
+
 	if err == nil {
 		t.reportHiddenError(ctx)
 	}
@@ -64,8 +67,8 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 // rollbackInstead rolls the transaction back because cause prevents its commit. It returns the error for the caller of
 // the commit.
 func (t *Tx) rollbackInstead(ctx context.Context, cause error) error {
-	conflict, err := t.rollback(ctx, cause, false)
-	err = errors.Join(cause, err)
+	conflict, rollbackErr := t.rollback(ctx, cause, false)
+	err := errors.Join(cause, rollbackErr)
 	if errors.Is(err, inflight.ErrTask) && !errors.Is(err, ErrLockConflict) {
 		// A failed function of Go is treated like a failed function of Run: add the lock conflict that the coordinator
 		// reported.
@@ -81,11 +84,14 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 	check := t.newCheck()
 	status, err := t.manager.coordinator.Commit(check.With(ctx), t.xid)
 	t.manager.degrade.record(ctx, err)
-	unknown := err == nil && status == protocol.StatusFinished
+
+	unknownXID := err == nil && status == protocol.StatusFinished
 	switch {
-	case unknown && !t.commitSent():
+	case unknownXID && !t.commitSent():
+		// No earlier request can have committed the transaction, so it counts as rolled back.
 		return commitOutcome(t.xid, status)
-	case unknown || errors.Is(err, ErrNotFound):
+	case unknownXID || errors.Is(err, ErrNotFound):
+		// An earlier request may have committed the transaction before the coordinator forgot it.
 		t.apply(requestSent)
 		return forgotten(t.xid)
 	case err == nil:
@@ -111,10 +117,11 @@ func (t *Tx) requestLastCommit(ctx context.Context) error {
 	err := t.requestCommit(ctx)
 	switch {
 	case err == nil, ctx.Err() == nil, errors.As(err, new(*Outcome)):
+		// The end of ctx did not interrupt the request.
 		return err
 	case !t.commitSent():
-		_, failed := t.rollback(ctx, err, false)
-		return errors.Join(err, failed)
+		_, rollbackErr := t.rollback(ctx, err, false)
+		return errors.Join(err, rollbackErr)
 	case time.Until(t.deadline()) <= rollbackWait:
 		// The timeout will end the transaction just as quickly. This is the usual case after ctx has reached its
 		// deadline.
@@ -125,20 +132,20 @@ func (t *Tx) requestLastCommit(ctx context.Context) error {
 	// serializes a commit and a rollback that race.
 	ctx, cancel := withGracePeriod(ctx)
 	defer cancel()
-	status, failed := t.manager.coordinator.Status(ctx, t.xid) // unlike a commit request, Status does not wait for phase two
-	var again error
-	switch {
-	case failed != nil, status == protocol.StatusFinished:
-		return err
-	case status == protocol.StatusBegin:
-		again = t.requestCommit(ctx)
-	default:
-		again = commitOutcome(t.xid, status)
+	status, statusErr := t.manager.coordinator.Status(ctx, t.xid) // unlike a commit request, Status does not wait for phase two
+	if statusErr != nil || status == protocol.StatusFinished {
+		return err // the outcome is still unknown
 	}
-	if errors.Is(again, ErrOutcomeUnknown) {
+	var retryErr error
+	if status == protocol.StatusBegin {
+		retryErr = t.requestCommit(ctx)
+	} else {
+		retryErr = commitOutcome(t.xid, status)
+	}
+	if errors.Is(retryErr, ErrOutcomeUnknown) {
 		return err
 	}
-	return again
+	return retryErr
 }
 
 // certainlyNotCommitted reports whether err, the error of a commit request, proves that the request did not commit the

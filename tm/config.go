@@ -109,7 +109,10 @@ func (t *Tx) tooLateFor(h Hook) bool {
 	if t.state == active {
 		return false
 	}
-	return t.completed.Load() || h.BeforeCommit != nil || h.BeforeRollback != nil && t.hasEnded()
+	if t.completed.Load() || h.BeforeCommit != nil {
+		return true
+	}
+	return h.BeforeRollback != nil && t.hasEnded()
 }
 
 // Guard protects a service or its coordinator from overload by refusing new transactions, for example with a rate limit

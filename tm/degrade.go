@@ -74,7 +74,9 @@ func (d *degrade) record(ctx context.Context, err error) {
 	answered := !errors.Is(err, ErrUnavailable)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if answered != d.degraded {
+	// A response in normal mode, or a failure in degraded mode, is no reason to switch modes.
+	confirmsCurrentMode := answered != d.degraded
+	if confirmsCurrentMode {
 		d.streak = 0
 		return
 	}
@@ -117,8 +119,9 @@ func (m *Manager) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, m.degrade.check.Period)
 	defer cancel()
 	x, err := m.coordinator.Begin(ctx, "degradeCheck", DefaultTimeout)
-	if err == nil {
-		_, err = m.coordinator.Commit(ctx, x)
+	if err != nil {
+		return err
 	}
+	_, err = m.coordinator.Commit(ctx, x)
 	return err
 }

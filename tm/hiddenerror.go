@@ -18,8 +18,11 @@ func (t *Tx) refuseHiddenError(ctx context.Context) {
 		return
 	}
 	found, ok := t.hiddenError(ext.HazardRefused)
-	if !ok || t.whyNotCommit(ctx) != nil {
+	if !ok {
 		return
+	}
+	if t.whyNotCommit(ctx) != nil {
+		return // the transaction rolls back anyway
 	}
 	const remedy = "check the reply and return an error, or make the call with tm.AcceptErrors(ctx) to commit anyway"
 	if t.setRollbackOnly(fmt.Errorf("%w: %s; %s", ErrHiddenError, found.Cause, remedy)) {

@@ -33,12 +33,16 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 	from := origin{inside: blockedTransaction(ctx)}
 	for n := 0; ; n++ {
 		tx, err := m.launch(ctx, opts, from, fn)
-		if tx == nil || err == nil || ctx.Err() != nil {
-			return err
+		if err == nil {
+			return nil
+		}
+		if tx == nil || ctx.Err() != nil {
+			return err // the begin has failed, or the caller has given up
 		}
 		if s, _ := tx.current(); !s.rollsBack() {
 			return err
 		}
+
 		// Do not retry in a handler whose caller is about to time out. The caller would repeat its call while the next
 		// attempt is still running.
 		again := n < opts.Retries && opts.retries(err) && !inflight.CallerTimeoutOf(ctx).Imminent()
@@ -94,7 +98,8 @@ func (t *Tx) awaitAttempt(ctx context.Context) error {
 // attempt could read this attempt's changes, and wrongly conclude that the work is done. With
 // Config.IgnoreUnfinishedRollback it does not wait.
 func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
-	if _, status := t.current(); !rollbackInProgress(status) || t.manager.cfg.IgnoreUnfinishedRollback {
+	_, decidedStatus := t.current()
+	if !rollbackInProgress(decidedStatus) || t.manager.cfg.IgnoreUnfinishedRollback {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)

@@ -86,14 +86,18 @@ const minSlowCancel = time.Second
 // gaveUp reports whether the caller stopped waiting for a transaction that began at started: ctx has passed its
 // deadline, or is cancelled and the transaction is at least minSlowCancel old.
 func gaveUp(ctx context.Context, started time.Time) bool {
-	return errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Err() != nil && time.Since(started) >= minSlowCancel
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return true
+	}
+	return ctx.Err() != nil && time.Since(started) >= minSlowCancel
 }
 
 // isSlow reports whether err is a timeout. A timeout while waiting for a row lock is excluded, because lock conflicts
 // are counted separately.
 func isSlow(err error) bool {
-	var late interface{ Timeout() bool }
-	return (errors.Is(err, context.DeadlineExceeded) || errors.As(err, &late) && late.Timeout()) && !errors.Is(err, ErrLockConflict)
+	var timeoutErr interface{ Timeout() bool }
+	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &timeoutErr) && timeoutErr.Timeout()
+	return timedOut && !errors.Is(err, ErrLockConflict)
 }
 
 // sendRollback sends the rollback request for transaction x. The request may continue for rollbackGracePeriod after ctx

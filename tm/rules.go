@@ -20,7 +20,10 @@ func As[E error]() ErrorRule {
 
 // rollsBack reports whether err, returned by Run's function, causes a rollback under RollbackFor and NoRollbackFor.
 func (o Options) rollsBack(err error) bool {
-	return matchesAny(o.RollbackFor, err) || len(o.RollbackFor) == 0 && !matchesAny(o.NoRollbackFor, err)
+	if len(o.RollbackFor) > 0 {
+		return matchesAny(o.RollbackFor, err)
+	}
+	return !matchesAny(o.NoRollbackFor, err)
 }
 
 func matchesAny(rules []ErrorRule, err error) bool {

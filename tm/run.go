@@ -179,44 +179,58 @@ func (w *usageTracker) Value(key any) any {
 
 // finish commits or rolls back, depending on err, the result of Run's function. It returns the error for Run to return.
 func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
-	if err == nil {
-		undone := withPointer(t.commit(ctx, t.requestLastCommit))
-		if mayHaveCommitted(undone) {
-			return nonRetryable(undone)
+	switch {
+	case err == nil:
+		commitErr := withPointer(t.commit(ctx, t.requestLastCommit))
+		if mayHaveCommitted(commitErr) {
+			return nonRetryable(commitErr)
 		}
-		return undone
+		return commitErr
+	case t.expired():
+		return t.rollbackAfterError(ctx, join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut)))
+	case opts.rollsBack(err):
+		return t.rollbackAfterError(ctx, err)
+	default:
+		return t.commitDespiteError(ctx, opts, err)
 	}
-	if t.expired() {
-		err = join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut))
-	} else if !opts.rollsBack(err) {
-		spared := matchesAny(opts.NoRollbackFor, err) // if the error is explicitly listed, the program knows that it commits
-		undone := t.commit(ctx, t.requestLastCommit)
-		if mayHaveCommitted(undone) {
-			undone = nonRetryable(undone)
-			if !spared {
-				err = nonRetryable(err)
-			}
+}
+
+// commitDespiteError commits although Run's function returned err, because the rollback rules in opts allow that.
+// It returns the error for Run to return.
+func (t *Tx) commitDespiteError(ctx context.Context, opts Options, err error) error {
+	// If NoRollbackFor lists the error, the program knows that it commits, so the error need not be made non-retryable.
+	explicitlyCommits := matchesAny(opts.NoRollbackFor, err)
+	commitErr := t.commit(ctx, t.requestLastCommit)
+	if mayHaveCommitted(commitErr) {
+		commitErr = nonRetryable(commitErr)
+		if !explicitlyCommits {
+			err = nonRetryable(err)
 		}
-		if undone != nil {
-			return join(err, undone)
-		}
-		return err
 	}
-	conflict, undone := t.rollback(ctx, err, isSlow(err))
-	var own interface{ HeldBy(xid string) bool } // a *rm.LockConflict
-	if errors.As(err, &own) && own.HeldBy(t.XID()) {
+	if commitErr != nil {
+		return join(err, commitErr)
+	}
+	return err
+}
+
+// rollbackAfterError rolls back because Run's function returned err. It returns the error for Run to return.
+func (t *Tx) rollbackAfterError(ctx context.Context, err error) error {
+	conflict, rollbackErr := t.rollback(ctx, err, isSlow(err))
+	var lockConflict interface{ HeldBy(xid string) bool } // a *rm.LockConflict
+	if errors.As(err, &lockConflict) && lockConflict.HeldBy(t.XID()) {
 		err = nonRetryable(withPointer(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: "+
 			"pass the context of its function to every statement and call", err)))
 	}
 	switch {
-	case errors.As(undone, new(*Outcome)):
+	case errors.As(rollbackErr, new(*Outcome)):
+		// The transaction may not have rolled back completely, so a retry could do its work twice.
 		err = nonRetryable(err)
 	case conflict != nil && !errors.Is(err, ErrLockConflict):
 		// The conflict occurred in another service, whose reply did not mention it.
 		err = join(err, conflict)
 	}
-	if undone != nil {
-		return join(err, undone)
+	if rollbackErr != nil {
+		return join(err, rollbackErr)
 	}
 	return err
 }

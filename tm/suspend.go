@@ -28,7 +28,13 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 		owner := xid.Owner(ctx)
 		return xid.Settling(ctx, owner), Suspended{settles: owner}
 	}
-	return xid.NewContext(ctx, ""), Suspended{xid: xid.FromContext(ctx), branchType: xid.BranchType(ctx), tx: launcher(ctx), scope: inflight.ScopeOf(ctx)}
+	s = Suspended{
+		xid:        xid.FromContext(ctx),
+		branchType: xid.BranchType(ctx),
+		tx:         launcher(ctx),
+		scope:      inflight.ScopeOf(ctx),
+	}
+	return xid.NewContext(ctx, ""), s
 }
 
 // XID returns the ID of the suspended transaction, or "" if the context carried none.

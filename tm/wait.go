@@ -47,11 +47,15 @@ func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, er
 // every branch has committed or rolled back, or if the coordinator does not know the transaction. A transaction that
 // waits for an operator has not ended.
 func (m *Manager) Ended(ctx context.Context, x string) (bool, error) {
-	switch status, err := m.Status(ctx, x); status {
-	case protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:
-		return err == nil, err
-	default:
+	status, err := m.Status(ctx, x)
+	if err != nil {
 		return false, err
+	}
+	switch status {
+	case protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:
+		return true, nil
+	default:
+		return false, nil
 	}
 }
 

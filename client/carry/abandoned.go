@@ -36,7 +36,8 @@ func (in *Incoming) Watch(ctx context.Context, deadline time.Time) {
 	in.stopWatch = sync.OnceValue(func() error {
 		stopWaiting()
 		stopTimer()
-		if hungUp() || !deadline.IsZero() && !time.Now().Before(deadline) {
+		timedOut := !deadline.IsZero() && !time.Now().Before(deadline)
+		if hungUp() || timedOut {
 			return tell()
 		}
 		return nil
@@ -54,7 +55,11 @@ func (in *Incoming) Unwatch() {
 // the transaction may already have committed. That matters only if the handler has registered a branch, which only the
 // handler knows. In that case endWatch sends a second event, and reports a hazard if that fails too.
 func (in *Incoming) endWatch(ctx context.Context) {
-	if in.stopWatch == nil || in.stopWatch() == nil || !in.scope.HasBranches() {
+	if in.stopWatch == nil {
+		return
+	}
+	notifyErr := in.stopWatch()
+	if notifyErr == nil || !in.scope.HasBranches() {
 		return
 	}
 	if err := in.tell(ctx, ext.AbandonedWork); unheard(err) {

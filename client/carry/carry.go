@@ -141,14 +141,18 @@ func replace(ctx context.Context, header map[string][]string) [][2]string {
 	if pairs == nil {
 		return nil
 	}
-	_, phaseTwo := phasetwo.FromContext(ctx)
-	byHand := phaseTwo && xid.FromContext(ctx) == "" && slices.ContainsFunc(slices.Collect(maps.Keys(header)), isXIDKey)
-	maps.DeleteFunc(header, func(key string, values []string) bool {
-		return IsKey(key) && (!byHand || isCallKey(key) || len(values) == 1 && strings.HasPrefix(values[0], settles))
-	})
-	if byHand {
+	_, inPhaseTwo := phasetwo.FromContext(ctx)
+	settling := inPhaseTwo && xid.FromContext(ctx) == ""
+	xidSetByHand := settling && slices.ContainsFunc(slices.Collect(maps.Keys(header)), isXIDKey)
+	if xidSetByHand {
+		// Keep the application's headers, and delete only the headers that a filter has added.
+		maps.DeleteFunc(header, func(key string, values []string) bool {
+			hasSettlesPrefix := len(values) == 1 && strings.HasPrefix(values[0], settles)
+			return isCallKey(key) || (IsKey(key) && hasSettlesPrefix)
+		})
 		return nil
 	}
+	maps.DeleteFunc(header, func(key string, _ []string) bool { return IsKey(key) })
 	return pairs
 }
 
@@ -287,23 +291,36 @@ func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) 
 		return p.joinLost(ctx, r.ownCalls())
 	}
 	c, err := r.call()
-	if err == nil && c.XID != "" {
-		err = p.admit(c.XID)
+	if err != nil {
+		return p.refuseOrIgnore(ctx, err)
 	}
-	switch {
-	case err == nil && c.XID == "":
-		for _, one := range r.types {
-			if x, ok := strings.CutPrefix(one, settles); ok && check(x) == nil && p.admit(x) == nil {
-				return xid.Settling(ctx, x), nil
-			}
-		}
-		return ctx, nil
-	case err == nil:
-		return xid.WithBranchType(xid.NewContext(ctx, c.XID), c.BranchType), nil
-	case p.IgnoreMalformed:
+	if c.XID == "" {
+		return p.joinSettling(ctx, r.types), nil
+	}
+	if err := p.admit(c.XID); err != nil {
+		return p.refuseOrIgnore(ctx, err)
+	}
+	return xid.WithBranchType(xid.NewContext(ctx, c.XID), c.BranchType), nil
+}
+
+// refuseOrIgnore implements Join for a call that cannot join its transaction because of err.
+func (p Policy) refuseOrIgnore(ctx context.Context, err error) (context.Context, error) {
+	if p.IgnoreMalformed {
 		return xid.NewContext(ctx, ""), nil
 	}
 	return nil, err
+}
+
+// joinSettling implements Join for a call without an XID header. If a branch type names a transaction after
+// settlesPrefix, and the policy allows that transaction, the returned context works on its behalf.
+func (p Policy) joinSettling(ctx context.Context, branchTypes []string) context.Context {
+	for _, branchType := range branchTypes {
+		owner, ok := strings.CutPrefix(branchType, settles)
+		if ok && check(owner) == nil && p.admit(owner) == nil {
+			return xid.Settling(ctx, owner)
+		}
+	}
+	return ctx
 }
 
 // call validates the received headers, and returns their transaction, or a zero Call if there is none. Duplicates of

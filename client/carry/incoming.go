@@ -32,10 +32,13 @@ type Incoming struct {
 // Serve is like Join, but also collects the receipt of the handler's work. Call the handler through [Incoming.Run].
 func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incoming, error) {
 	joined, err := p.Join(ctx, r)
-	if err != nil || xid.FromContext(joined) == "" {
+	if err != nil {
 		return joined, nil, err
 	}
 	x := xid.FromContext(joined)
+	if x == "" {
+		return joined, nil, nil
+	}
 	if outer, ok := ctx.Value(filterKey{}).(*Incoming); ok && outer.call.XID == x {
 		return joined, &Incoming{call: outer.call, scope: outer.scope, nested: true, relay: outer.relay}, nil
 	}
@@ -89,12 +92,16 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		in.revoke(ctx, failure != nil)
 		in.reportLostCall(ctx)
 		in.endWatch(ctx)
-		if err == nil {
+
+		if err == nil { // The handler's own error takes precedence.
 			err = failure
 		}
-		if in.asked && failure != nil {
+		if !in.asked {
+			return
+		}
+		if failure != nil {
 			receipt = failedReceipt(in.call.XID)
-		} else if in.asked {
+		} else {
 			receipt = in.scope.Reply(final)
 		}
 	}()

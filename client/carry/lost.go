@@ -18,9 +18,12 @@ var ErrLostXID = errors.New("a call has " + KeyCall + ", but has lost " + xid.Ke
 
 // lostXID reports whether the call has a KeyCall, but no XID header.
 func (r *Received) lostXID() bool {
+	if len(r.xids) > 0 || r.malformed != nil {
+		return false
+	}
 	// This is not a loss in phase two, where an older SDK removes a forwarded XID but leaves KeyCall in place.
 	settling := slices.ContainsFunc(r.types, func(t string) bool { return strings.HasPrefix(t, settles) })
-	return len(r.xids) == 0 && len(r.ownCalls()) > 0 && r.malformed == nil && !settling
+	return !settling && len(r.ownCalls()) > 0
 }
 
 // joinLost implements Join for a call that has lost its XID header. calls are its values of KeyCall.
@@ -31,14 +34,17 @@ func (p Policy) joinLost(ctx context.Context, calls []ext.Call) (context.Context
 			if c.BranchType == settlesType {
 				restored.types = append(restored.types, settles+c.XID)
 			} else {
-				restored.xids, restored.types = append(restored.xids, c.XID), append(restored.types, c.BranchType)
+				restored.xids = append(restored.xids, c.XID)
+				restored.types = append(restored.types, c.BranchType)
 			}
 		}
 		return p.Join(ctx, &restored)
 	}
+
 	for _, c := range calls {
-		joined, ignored := c.XID == xid.FromContext(ctx), p.IgnoreMalformed && p.admit(c.XID) != nil
-		if joined || ignored || c.BranchType == settlesType {
+		alreadyJoined := c.XID == xid.FromContext(ctx)
+		ignored := p.IgnoreMalformed && p.admit(c.XID) != nil
+		if alreadyJoined || ignored || c.BranchType == settlesType {
 			continue
 		}
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLostXID, XID: c.XID, Cause: ErrLostXID.Error()})

@@ -88,11 +88,17 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 func (o *Outgoing) covers(inner *Outgoing, header map[string][]string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	isOwn := func(value string) bool { return ext.WithoutCallTimeout(value) == o.value }
-	same := !o.answered && o.call.XID == xid.FromContext(inner.context()) &&
-		(o.name == inner.name || slices.ContainsFunc(header[KeyCall], isOwn))
-	o.required = o.required || same && inner.required
-	return same
+	if o.answered || o.call.XID != xid.FromContext(inner.context()) {
+		return false
+	}
+	isOwnValue := func(value string) bool { return ext.WithoutCallTimeout(value) == o.value }
+	if o.name != inner.name && !slices.ContainsFunc(header[KeyCall], isOwnValue) {
+		return false
+	}
+	if inner.required {
+		o.required = true
+	}
+	return true
 }
 
 // Replace is like the function [Replace], but its pairs also ask for a receipt. header may be nil.
@@ -175,7 +181,7 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 	defer o.mu.Unlock()
 	ctx := o.context()
 	receipt, hidden, kind := takeReceipt(o.call.XID, headers)
-	if kind == revoked && err == nil {
+	if kind == revoked && err == nil { // The reply began as a success, but the handler failed later.
 		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)
 	}
 	o.answered = true
@@ -183,9 +189,14 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 		o.receipt = receipt
 		o.hidden = hidden
 	}
-	o.stored = o.stored || kind == foreign
+	if kind == foreign {
+		o.stored = true
+	}
+
+	// The work of a failed call is kept only if the reply has a receipt, and the application accepts errors.
+	failed := err != nil && (receipt == nil || !inflight.AcceptsErrors(ctx))
 	switch {
-	case err != nil && (receipt == nil || !inflight.AcceptsErrors(ctx)):
+	case failed:
 		o.fail(ctx, receipt)
 	case o.receipt != nil:
 		o.call.AcceptWith(*o.receipt, o.unacceptedError(ctx))

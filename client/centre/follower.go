@@ -63,7 +63,9 @@ func (f *Follower) Start(ctx context.Context) error {
 	if takeErr := f.Take(old); takeErr != nil {
 		return fmt.Errorf("%w; and the settings that it had last, in %s: %w", err, f.Memory, takeErr)
 	}
-	f.last, f.stored, f.lastError = old, old, err.Error()
+	f.last = old
+	f.stored = old
+	f.lastError = err.Error()
 	f.Logger.Warn("starting with the settings that the configuration centre had last", "centre", f.Source.String(), "read", at.Format(time.RFC3339), "error", err)
 	return nil
 }
@@ -163,43 +165,60 @@ func MemoryFile(names ...string) string {
 
 // saveCache writes the current settings to the cache file, unless the file already has them.
 func (f *Follower) saveCache() {
-	if f.Memory == "" || f.stored != nil && maps.Equal(f.stored, f.last) {
+	upToDate := f.stored != nil && maps.Equal(f.stored, f.last)
+	if f.Memory == "" || upToDate {
 		return
 	}
+	if err := f.writeCacheFile(); err != nil {
+		if !f.failed {
+			f.Logger.Warn("the settings of the configuration centre cannot be kept for a start without it", "file", f.Memory, "error", err)
+		}
+		f.failed = true
+		return
+	}
+	f.stored = f.last
+	f.failed = false
+}
+
+func (f *Follower) writeCacheFile() error {
 	text, err := json.MarshalIndent(f.last, "", "\t")
-	if err == nil {
-		err = naming.ReplaceFile(f.Memory, text)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		f.stored = f.last
-	} else if !f.failed {
-		f.Logger.Warn("the settings of the configuration centre cannot be kept for a start without it", "file", f.Memory, "error", err)
-	}
-	f.failed = err != nil
+	return naming.ReplaceFile(f.Memory, text)
 }
 
 // loadCache returns the settings in the cache file, and the time at which they were written. A missing file is not an
 // error.
-func (f *Follower) loadCache() (settings map[string]string, at time.Time, err error) {
+func (f *Follower) loadCache() (settings map[string]string, writtenAt time.Time, err error) {
 	if f.Memory == "" {
-		return nil, at, nil
+		return nil, time.Time{}, nil
 	}
-	info, err := os.Stat(f.Memory)
+	settings, writtenAt, err = readCacheFile(f.Memory)
+	if err != nil {
+		return nil, time.Time{}, fmt.Errorf("settings that the configuration centre had last: %s: %w; delete the file", f.Memory, err)
+	}
+	return settings, writtenAt, nil
+}
+
+// readCacheFile implements Follower.loadCache, which adds advice to its errors.
+func readCacheFile(path string) (settings map[string]string, writtenAt time.Time, err error) {
+	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, at, nil
-	}
-	if err == nil && info.Size() > maxCacheSize {
-		err = fmt.Errorf("%d bytes are too many", info.Size())
-	}
-	var text []byte
-	if err == nil {
-		text, err = bounded.Text.ReadFile(f.Memory)
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &settings)
+		return nil, time.Time{}, nil
 	}
 	if err != nil {
-		return nil, at, fmt.Errorf("settings that the configuration centre had last: %s: %w; delete the file", f.Memory, err)
+		return nil, time.Time{}, err
+	}
+	if info.Size() > maxCacheSize {
+		return nil, time.Time{}, fmt.Errorf("%d bytes are too many", info.Size())
+	}
+	text, err := bounded.Text.ReadFile(path)
+	if err != nil {
+		return nil, time.Time{}, err
+	}
+	if err := json.Unmarshal(text, &settings); err != nil {
+		return nil, time.Time{}, err
 	}
 	return settings, info.ModTime(), nil
 }

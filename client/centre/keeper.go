@@ -88,12 +88,15 @@ type Searched interface {
 // document lacks. Other sources are returned unchanged. keys returns the keys to look up, given the settings that have
 // been read so far.
 func Asking(source Source, keys func(known map[string]string) []string) Source {
-	if k, ok := source.(*Centre); ok {
-		if system, ok := k.keeper.(Searched); ok {
-			return &searched{k, system, keys}
-		}
+	centre, ok := source.(*Centre)
+	if !ok {
+		return source
 	}
-	return source
+	keeper, ok := centre.keeper.(Searched)
+	if !ok {
+		return source
+	}
+	return &searched{centre, keeper, keys}
 }
 
 // lookupSource is the Source that Asking returns for a Searched keeper.
@@ -122,7 +125,8 @@ func (s *searched) Read(ctx context.Context) (map[string]string, error) {
 			if settled[Plain(key)] {
 				continue
 			}
-			settled[Plain(key)], more = true, true
+			settled[Plain(key)] = true
+			more = true
 			text, err := s.system.Setting(ctx, key)
 			if err != nil {
 				return nil, err

@@ -103,5 +103,6 @@ func ForClient(key string) bool {
 // Plain normalizes the spelling of a key, so that keys can be compared. For example, both seata.service.vgroup-mapping
 // and service.vgroupMapping become service.vgroupmapping.
 func Plain(key string) string {
-	return strings.NewReplacer("-", "", "_", "").Replace(strings.TrimPrefix(strings.ToLower(key), "seata."))
+	key = strings.TrimPrefix(strings.ToLower(key), "seata.")
+	return strings.NewReplacer("-", "", "_", "").Replace(key)
 }

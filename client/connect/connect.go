@@ -77,19 +77,24 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 	if xid.Owner(ctx) == "" {
 		return next(ctx, request)
 	}
-	if spec := request.Spec(); spec.IdempotencyLevel != goconnect.IdempotencyNoSideEffects {
+	spec := request.Spec()
+	readOnly := spec.IdempotencyLevel == goconnect.IdempotencyNoSideEffects
+	if !readOnly {
 		op := inflight.StartCall(ctx, spec.Procedure)
 		defer func() { op.Done(err) }()
 	}
-	ctx, call := carry.Send(ctx, request.Spec().Procedure, nil)
-	if request.Spec().IdempotencyLevel == goconnect.IdempotencyNoSideEffects {
+	ctx, call := carry.Send(ctx, spec.Procedure, nil)
+	if readOnly {
 		call.MayBeCached()
 	}
-	if err := callfault.Inject(ctx, callfault.RPC, request.Spec().Procedure, func() { _, _ = callWithHeaders(ctx, call, next, request) }); err != nil {
+
+	// The calls of callfault apply the faults that a test has planned with server/txtest, if any.
+	sendAndDiscard := func() { _, _ = callWithHeaders(ctx, call, next, request) }
+	if err := callfault.Inject(ctx, callfault.RPC, spec.Procedure, sendAndDiscard); err != nil {
 		return nil, call.Done(goconnect.NewError(goconnect.CodeUnavailable, err))
 	}
 	response, err := callWithHeaders(ctx, call, next, request)
-	if err := callfault.AwaitReply(ctx, request.Spec().Procedure); err != nil {
+	if err := callfault.AwaitReply(ctx, spec.Procedure); err != nil {
 		return nil, call.Done(goconnect.NewError(goconnect.CodeDeadlineExceeded, err))
 	}
 	if err != nil {
@@ -132,14 +137,17 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 		if in == nil {
 			return next(ctx, conn)
 		}
+
 		var begun atomic.Bool
-		joined := handlerStream{conn, sync.OnceFunc(func() {
+		beginReply := sync.OnceFunc(func() {
 			begun.Store(true)
 			if receipt := in.Provisional(); receipt != "" {
 				conn.ResponseHeader().Set(carry.KeyReceipt, httpreply.Fit(receipt, conn.ResponseHeader()))
 			}
-		})}
+		})
+		joined := handlerStream{conn, beginReply}
 		receipt, err := in.Run(ctx, func() error { return next(ctx, joined) })
+
 		if receipt == "" && begun.Load() && conn.Peer().Protocol != goconnect.ProtocolGRPC {
 			// An outer middleware handles this call's receipt, and puts the final receipt into an HTTP trailer. Connect
 			// and gRPC-Web ignore HTTP trailers, so repeat the receipt in the protocol's own trailers.

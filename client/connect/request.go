@@ -32,7 +32,8 @@ func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.U
 	written := branchType(header)
 
 	var attempts, sent atomic.Int32
-	cancelled, restored := ctx.Err() != nil, false
+	cancelled := ctx.Err() != nil
+	restored := false
 	defer func() {
 		if !restored && len(written) > 0 {
 			key := weak.Make(&written[0])
@@ -44,10 +45,15 @@ func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.U
 		GotConn:      func(httptrace.GotConnInfo) { attempts.Add(1) },
 		WroteHeaders: func() { sent.Add(1) },
 	}), request)
+
 	// After an interrupted call, the transport may still be reading the headers. Restore them only if every attempt has
 	// finished writing them, or if nothing was sent.
-	answered, unsent := err == nil || goconnect.IsWireError(err), cancelled || dialFailed(err) || !interrupted(ctx, err)
-	if n := sent.Load(); n == attempts.Load() && (n > 0 || answered || unsent) {
+	answered := err == nil || goconnect.IsWireError(err)
+	unsent := cancelled || dialFailed(err) || !interrupted(ctx, err)
+	writes := sent.Load()
+	// A count of zero is not enough, because a transport may ignore httptrace.
+	transportDone := writes == attempts.Load() && (writes > 0 || answered || unsent)
+	if transportDone {
 		clear(header)
 		maps.Copy(header, original)
 		restored = true
@@ -61,9 +67,11 @@ func branchType(header map[string][]string) []string { return header[xid.KeyBran
 
 // interrupted reports whether a call may have returned before its transport did.
 func interrupted(ctx context.Context, err error) bool {
+	if ctx.Err() != nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return true
+	}
 	code := goconnect.CodeOf(err)
-	return ctx.Err() != nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) ||
-		code == goconnect.CodeCanceled || code == goconnect.CodeDeadlineExceeded
+	return code == goconnect.CodeCanceled || code == goconnect.CodeDeadlineExceeded
 }
 
 func dialFailed(err error) bool {

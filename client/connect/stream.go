@@ -38,11 +38,16 @@ func (s *clientStream) CloseRequest() error {
 
 func (s *clientStream) Receive(message any) error {
 	err := s.StreamingClientConn.Receive(message)
-	if s.ended || s.begun && err == nil {
+	if s.ended {
 		return err
 	}
+	if s.begun && err == nil { // Only the first message and the end of the stream bring a receipt.
+		return nil
+	}
+
 	begun := s.begun
-	s.begun, s.ended = true, err != nil
+	s.begun = true
+	s.ended = err != nil
 	if err != nil && !errors.Is(err, io.EOF) {
 		if begun && errors.Is(s.callerErr(), context.Canceled) {
 			// The caller has cancelled because it needs no more messages. That does not fail the call.

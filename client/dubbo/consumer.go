@@ -134,10 +134,8 @@ func send(ctx context.Context, next base.Invoker, inv base.Invocation) (context.
 func headerConvert(inv base.Invocation) (string, error) {
 	var convert map[string]string
 	if raw, ok := inv.GetAttachment(keyHeaderConvert); ok && raw != "" {
-		text, err := url.QueryUnescape(raw)
-		if err == nil {
-			err = json.Unmarshal([]byte(text), &convert)
-		}
+		var err error
+		convert, err = parseHeaderConvert(raw)
 		if err != nil {
 			return "", fmt.Errorf("attachment %s: want an escaped JSON object of strings: %w", keyHeaderConvert, err)
 		}
@@ -150,6 +148,17 @@ func headerConvert(inv base.Invocation) (string, error) {
 	}
 	text, err := json.Marshal(convert)
 	return url.QueryEscape(string(text)), err
+}
+
+// parseHeaderConvert decodes a value of keyHeaderConvert, which is a URL-escaped JSON object.
+func parseHeaderConvert(raw string) (map[string]string, error) {
+	text, err := url.QueryUnescape(raw)
+	if err != nil {
+		return nil, err
+	}
+	var convert map[string]string
+	err = json.Unmarshal([]byte(text), &convert)
+	return convert, err
 }
 
 // removeTransaction deletes the keys that carry a transaction from a map of attachments or headers.

@@ -106,7 +106,8 @@ func capture(inv base.Invocation, attribute string) *http.Header {
 // receipt is recorded before the callback runs.
 func expectCallback(call *carry.Outgoing, inv base.Invocation) bool {
 	rpc, ok := inv.(*invocation.RPCInvocation)
-	if async, _ := strconv.ParseBool(inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "false")); !ok || !async {
+	async, _ := strconv.ParseBool(inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "false"))
+	if !ok || !async {
 		return false
 	}
 	callback, ok := rpc.CallBack().(func(common.CallbackResponse))

@@ -40,10 +40,10 @@ func (h *Talker) Gather(ctx context.Context, s *triple_protocol.ClientStream) (*
 func (h *Talker) Repeat(ctx context.Context, w *word, s *triple_protocol.ServerStream) error {
 	for range 3 {
 		answer, err := h.answer(ctx, w.Value)
-		if err == nil {
-			err = s.Send(wrapperspb.String(answer))
-		}
 		if err != nil {
+			return err
+		}
+		if err := s.Send(wrapperspb.String(answer)); err != nil {
 			return err
 		}
 	}
@@ -59,10 +59,10 @@ func (h *Talker) Talk(ctx context.Context, s *triple_protocol.BidiStream) error 
 			return err
 		}
 		answer, err := h.answer(ctx, w.Value)
-		if err == nil {
-			err = s.Send(wrapperspb.String(answer))
-		}
 		if err != nil {
+			return err
+		}
+		if err := s.Send(wrapperspb.String(answer)); err != nil {
 			return err
 		}
 	}

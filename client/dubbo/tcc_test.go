@@ -48,10 +48,13 @@ func reserver(t *testing.T, stock *service) *Reserver {
 	move := func(from, to string) func(context.Context, *sql.Tx, reservation) error {
 		return func(ctx context.Context, tx *sql.Tx, r reservation) error {
 			_, err := tx.ExecContext(ctx, fmt.Sprintf("UPDATE stock SET %[1]s = %[1]s - ?, %[2]s = %[2]s + ? WHERE item = ?", from, to), r.N, r.N, r.Item)
-			if err == nil && r.N > 10 {
-				err = errors.New("no stock")
+			if err != nil {
+				return err
 			}
-			return err
+			if r.N > 10 {
+				return errors.New("no stock")
+			}
+			return nil
 		}
 	}
 	action, err := tcc.Register(t.Context(), stock.RM(), fence.Guard(f, fence.Action[reservation]{

@@ -40,7 +40,9 @@ func consumerDeadline(ctx context.Context, next base.Invoker, inv base.Invocatio
 // A call without a transaction may start a long job whose consumer ignores the timeout. Such a call looks like any
 // other, so the waits of calls without a transaction are limited only under the safeguard TimelyConflicts.
 func limitLockWaits(ctx context.Context, deadline time.Time) (_ context.Context, end func()) {
-	applies := xid.FromContext(ctx) != "" || xid.Owner(ctx) == "" && preset.OfProcess().Has(preset.TimelyConflicts)
+	inTransaction := xid.FromContext(ctx) != ""
+	unrelated := xid.Owner(ctx) == "" // The call is neither in a transaction nor on behalf of one.
+	applies := inTransaction || (unrelated && preset.OfProcess().Has(preset.TimelyConflicts))
 	if deadline.IsZero() || !applies {
 		return ctx, func() {}
 	}

@@ -26,7 +26,7 @@ type broker interface {
 	check(ctx context.Context) error
 	// send makes one attempt to send m. requestBroker is the address of the broker that stored the request. It is used
 	// only for a reply to a Java consumer.
-	send(ctx context.Context, m *primitive.Message, via string) error
+	send(ctx context.Context, m *primitive.Message, requestBroker string) error
 	// receiveRequests and receiveReplies call handle for each message. They return once ctx has ended and handle will
 	// not be called again.
 	receiveRequests(ctx context.Context, group string, handle handler)
@@ -63,14 +63,19 @@ func connect(ctx context.Context, url *common.URL) (broker, error) {
 		return nil, err
 	}
 	context.AfterFunc(ctx, c.Close)
-	return &rocketMQ{c, topic, c.Topic(ctx, topic, log), c.Topic(ctx, topic+replySuffix, log)}, nil
+	return &rocketMQ{
+		client:   c,
+		topic:    topic,
+		requests: c.Topic(ctx, topic, log),
+		replies:  c.Topic(ctx, topic+replySuffix, log),
+	}, nil
 }
 
 func (r *rocketMQ) check(ctx context.Context) error {
-	_, err := r.requests.Brokers(ctx)
-	if err == nil {
-		_, err = r.replies.Brokers(ctx)
+	if _, err := r.requests.Brokers(ctx); err != nil {
+		return err
 	}
+	_, err := r.replies.Brokers(ctx)
 	return err
 }
 

@@ -78,11 +78,8 @@ func (i *invoker) Invoke(ctx context.Context, inv base.Invocation) result.Result
 	}
 	ctx, cancel := context.WithTimeout(ctx, i.timeout(inv))
 	defer cancel()
-	m, err := i.request(ctx, inv)
-	err = cmp.Or(i.invalid, err, ctx.Err())
-	if err == nil {
-		err = retry(ctx, func() error { return i.broker.check(ctx) })
-	}
+
+	m, err := i.prepareCall(ctx, inv)
 	if err != nil {
 		return &result.RPCResult{Err: fmt.Errorf("dubbomq: call of %s not sent: %w", inv.MethodName(), err)}
 	}
@@ -93,6 +90,19 @@ func (i *invoker) Invoke(ctx context.Context, inv base.Invocation) result.Result
 		return &result.RPCResult{Err: err}
 	}
 	return r
+}
+
+// prepareCall encodes the call, and waits until the service's topics have routes. It sends nothing, so after an error
+// the call has certainly not run.
+func (i *invoker) prepareCall(ctx context.Context, inv base.Invocation) (*primitive.Message, error) {
+	m, encodeErr := i.request(ctx, inv)
+	if err := cmp.Or(i.invalid, encodeErr, ctx.Err()); err != nil {
+		return nil, err
+	}
+	if err := retry(ctx, func() error { return i.broker.check(ctx) }); err != nil {
+		return nil, err
+	}
+	return m, nil
 }
 
 // timeout returns the call's own timeout if it has one, or else the method's, or else the reference's.
@@ -109,7 +119,8 @@ func (i *invoker) timeout(inv base.Invocation) time.Duration {
 // request encodes a call as a RocketMQ message.
 func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.Message, error) {
 	kind, _ := inv.GetAttribute(constant.CallTypeKey)
-	if kind != nil && kind != constant.CallUnary || i.url.GetParamBool(constant.AsyncKey, false) {
+	isStream := kind != nil && kind != constant.CallUnary
+	if isStream || i.url.GetParamBool(constant.AsyncKey, false) {
 		return nil, errors.New("streams and asynchronous calls are not supported: make a unary call")
 	}
 
@@ -125,7 +136,8 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	attachments := map[string]any{}
 	maps.Copy(attachments, inv.Attachments())
 	// Overwrite any group and version that were forwarded from the caller's own request.
-	attachments[constant.GroupKey], attachments[constant.VersionKey] = i.url.Group(), i.url.Version()
+	attachments[constant.GroupKey] = i.url.Group()
+	attachments[constant.VersionKey] = i.url.Version()
 	if token := i.url.GetParam(constant.TokenKey, ""); token != "" {
 		attachments[constant.TokenKey] = token
 	}

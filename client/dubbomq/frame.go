@@ -46,16 +46,21 @@ func decode(frame []byte, p *impl.DubboPackage) (err error) {
 	if len(frame) < impl.HEADER_LENGTH || frame[0] != impl.MAGIC_HIGH || frame[1] != impl.MAGIC_LOW {
 		return errors.New("the message is not a Dubbo frame")
 	}
+
+	// The header consists of 2 magic bytes, the flags, the status, an id of 8 bytes, and a body size of 4 bytes.
+	flags := frame[2]
+	status := frame[3]
 	p.Header.ID = int64(binary.BigEndian.Uint64(frame[4:]))
 	size := binary.BigEndian.Uint32(frame[12:])
 	body := frame[impl.HEADER_LENGTH:]
+	isRequest := flags&impl.FLAG_REQUEST != 0
 	switch {
-	case frame[2]&impl.SERIAL_MASK != constant.SHessian2:
+	case flags&impl.SERIAL_MASK != constant.SHessian2:
 		return errors.New("unsupported serialization: set serialization=hessian2")
 	case size > maxFrame || int(size) > len(body):
 		return fmt.Errorf("a frame of %d bytes is cut short or exceeds the limit of %d", size, maxFrame)
-	case p.IsRequest() != (frame[2]&impl.FLAG_REQUEST != 0), p.IsResponse() && frame[3] != impl.Response_OK:
-		return fmt.Errorf("unexpected frame with flags %#x and status %d", frame[2], frame[3])
+	case p.IsRequest() != isRequest, p.IsResponse() && status != impl.Response_OK:
+		return fmt.Errorf("unexpected frame with flags %#x and status %d", flags, status)
 	}
 	return impl.HessianSerializer{}.Unmarshal(body[:size], p) // Java adds padding after the body.
 }
@@ -110,10 +115,14 @@ func decodeReply(frame []byte, into any) (result.Result, error) {
 		payload.RspObj = &encoded
 	}
 	err := decode(frame, &impl.DubboPackage{Header: impl.DubboHeader{Type: impl.PackageResponse}, Body: payload})
-	if isProtobuf && err == nil && payload.Exception == nil {
-		err = proto.Unmarshal(encoded, message)
+	reply := &result.RPCResult{Rest: into, Err: payload.Exception, Attrs: payload.Attachments}
+	if err != nil {
+		return reply, err
 	}
-	return &result.RPCResult{Rest: into, Err: payload.Exception, Attrs: payload.Attachments}, err
+	if isProtobuf && payload.Exception == nil {
+		return reply, proto.Unmarshal(encoded, message)
+	}
+	return reply, nil
 }
 
 // failure returns a failed result whose error is a java.lang.RuntimeException, so that Java consumers can decode it

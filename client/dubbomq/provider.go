@@ -151,11 +151,12 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 
 	// A request that cannot be decoded still gets a reply, which carries the error.
 	inv, frameID, err := decodeRequest(m.Body)
-	if s.serviceKey(m, inv, err == nil) != s.url.ServiceKey() {
+	decoded := err == nil
+	if s.serviceKey(m, inv, decoded) != s.url.ServiceKey() {
 		return nil
 	}
 	var frame []byte
-	if err == nil {
+	if decoded {
 		frame, err = s.run(ctx, id, frameID, inv)
 	}
 
@@ -184,7 +185,10 @@ func (s *provider) run(ctx context.Context, id string, frameID int64, inv base.I
 	if err := unmarshalArguments(s.url, inv); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(s.claim(ctx, id, inv), ctx.Err()); err != nil {
+	if err := s.claim(ctx, id, inv); err != nil {
+		return nil, err
+	}
+	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	if s.closing.Load() { // During shutdown, dubbo-go's filter would skip the call but report success.
@@ -217,16 +221,23 @@ func (s *provider) claim(ctx context.Context, id string, inv base.Invocation) er
 	}
 	// Leave a malformed XID to the provider's filter. Such a call joins no transaction, so it needs no claim.
 	ctx, err := carry.Policy{IgnoreMalformed: true}.Join(ctx, &received)
-	if err != nil || xid.FromContext(ctx) == "" {
+	if err != nil {
 		return err
 	}
+	if xid.FromContext(ctx) == "" {
+		return nil
+	}
+
 	// Extract the trace context here, because the tracing filter runs only later.
 	ctx = otel.GetTextMapPropagator().Extract(ctx, headers)
 	first, err := claim.First(ctx, claim.Request{XID: xid.FromContext(ctx), Service: s.url.Service(), ID: id})
-	if err == nil && !first {
+	if err != nil {
+		return err
+	}
+	if !first {
 		return errDuplicate
 	}
-	return err
+	return nil
 }
 
 // serviceKey returns the key of the service that a request is addressed to. It falls back to the attachments for the

@@ -40,8 +40,9 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			c.String(nethttp.StatusBadRequest, "%s", err.Error())
 			return
 		}
-		if reflect.ValueOf(ctx).Comparable() && ctx != c.Request.Context() {
-			// The request's context may have a type on which != panics.
+		// Check Comparable first, because the request's context may have a type on which != panics.
+		contextChanged := reflect.ValueOf(ctx).Comparable() && ctx != c.Request.Context()
+		if contextChanged {
 			c.Request = c.Request.WithContext(ctx)
 			c.Set(xid.ContextKey, ctx.Value(xid.ContextKey)) // This serves handlers that pass c itself as their context.
 		}
@@ -59,13 +60,14 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 		// Buffer the reply, so that the receipt can be added to its headers after the handlers have returned.
 		w := &writer{ResponseWriter: c.Writer, scope: inflight.ScopeOf(ctx), size: c.Writer.Size()}
 		defer func() { c.Writer = w.ResponseWriter }()
-		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(held nethttp.ResponseWriter, r *nethttp.Request) {
-			w.held = held
+		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(buffered nethttp.ResponseWriter, r *nethttp.Request) {
+			w.held = buffered
 			c.Writer = w
 			c.Request = r
 			c.Next()
 			if !w.Written() && w.Status() != nethttp.StatusOK {
-				held.WriteHeader(w.Status())
+				// The handler has set a status without writing anything, so only gin's writer knows that status.
+				buffered.WriteHeader(w.Status())
 			}
 		})
 	}

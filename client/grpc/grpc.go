@@ -65,11 +65,16 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	defer func() { op.Done(err) }()
 
 	ctx, call := outgoing(ctx, method)
-	if err := callfault.Inject(ctx, callfault.RPC, method, func() { _ = invoke(ctx, method, request, reply, conn, opts...) }); err != nil {
+	// A test may inject a fault here, such as a repeated call or a lost reply.
+	callAndDiscard := func() { _ = invoke(ctx, method, request, reply, conn, opts...) }
+	if err := callfault.Inject(ctx, callfault.RPC, method, callAndDiscard); err != nil {
 		return call.Done(status.Error(codes.Unavailable, err.Error()))
 	}
+
 	var header, trailer metadata.MD
-	err = invoke(ctx, method, request, reply, conn, append(slices.Clip(opts), gogrpc.Header(&header), gogrpc.Trailer(&trailer))...)
+	// Clip keeps append from writing to the caller's slice.
+	capturingOpts := append(slices.Clip(opts), gogrpc.Header(&header), gogrpc.Trailer(&trailer))
+	err = invoke(ctx, method, request, reply, conn, capturingOpts...)
 	if err := callfault.AwaitReply(ctx, method); err != nil {
 		return call.Done(status.FromContextError(err).Err())
 	}
@@ -121,12 +126,17 @@ func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 		if err != nil {
 			return err
 		}
-		joined := serverStream{stream, func() context.Context { return ctx }, sync.OnceFunc(func() {
+		addProvisionalReceipt := sync.OnceFunc(func() {
 			if receipt := in.Provisional(); receipt != "" {
 				// This fails if the headers were already sent.
 				_ = stream.SetHeader(metadata.Pairs(carry.KeyReceipt, receipt))
 			}
-		})}
+		})
+		joined := serverStream{
+			ServerStream: stream,
+			context:      func() context.Context { return ctx },
+			begin:        addProvisionalReceipt,
+		}
 		receipt, err := in.Run(ctx, func() error { return handle(service, joined) })
 		if receipt != "" {
 			stream.SetTrailer(metadata.Pairs(carry.KeyReceipt, receipt))

@@ -27,13 +27,17 @@ type clientStream struct {
 
 func (s *clientStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
-	if s.ended || s.begun && err == nil {
+	midStream := s.begun && err == nil
+	if s.ended || midStream {
 		return err
 	}
-	begun := s.begun
-	s.begun, s.ended = true, err != nil || s.single
+
+	// This is the first message, or the end of the stream.
+	receivedBefore := s.begun
+	s.begun = true
+	s.ended = err != nil || s.single
 	if err != nil && !errors.Is(err, io.EOF) {
-		if begun && errors.Is(s.callerErr(), context.Canceled) {
+		if receivedBefore && errors.Is(s.callerErr(), context.Canceled) {
 			// The caller has cancelled because it needs no more messages. That does not fail the call.
 			return err
 		}

@@ -2,7 +2,6 @@ package http
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"io"
 	nethttp "net/http"
@@ -20,12 +19,19 @@ func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, er
 
 	var unreadable error
 	lost := callfault.Inject(r.Context(), callfault.RPC, name, func() { unreadable = t.sendAndDiscard(r) })
-	if err := cmp.Or(unreadable, lost); err != nil {
-		return nil, err
+	if unreadable != nil {
+		return nil, unreadable
 	}
+	if lost != nil {
+		return nil, lost
+	}
+
 	response, err := t.base().RoundTrip(r)
-	if err != nil || response == nil {
+	if err != nil {
 		return response, err
+	}
+	if response == nil {
+		return nil, nil // Base has broken the RoundTripper contract. Pass its result on unchanged.
 	}
 	if err := callfault.AwaitReply(r.Context(), name); err != nil {
 		if response.Body != nil {
@@ -46,13 +52,17 @@ func (t *Transport) sendAndDiscard(r *nethttp.Request) error {
 		if err != nil {
 			return err
 		}
-		first.Body, r.Body = io.NopCloser(bytes.NewReader(body)), io.NopCloser(bytes.NewReader(body))
+		first.Body = io.NopCloser(bytes.NewReader(body))
+		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
-	if response, _ := t.base().RoundTrip(first); response != nil && response.Body != nil {
-		if awaited(r) && !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
-			_, _ = io.Copy(io.Discard, response.Body) // Drain the body, so that the handler can finish.
-		}
-		_ = response.Body.Close()
+
+	response, _ := t.base().RoundTrip(first)
+	if response == nil || response.Body == nil {
+		return nil
 	}
+	if awaited(r) && !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
+		_, _ = io.Copy(io.Discard, response.Body) // Drain the body, so that the handler can finish.
+	}
+	_ = response.Body.Close()
 	return nil
 }

@@ -68,10 +68,11 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		r.Header = make(nethttp.Header, 3)
 	}
 	for _, pair := range call.Replace(r.Header) {
-		if pair[0] == carry.KeyCall {
-			pair[1] = t.withTimeout(ctx, pair[1])
+		key, value := pair[0], pair[1]
+		if key == carry.KeyCall {
+			value = t.withTimeout(ctx, value)
 		}
-		r.Header[pair[0]] = []string{pair[1]} // Set would change Seata's letter case.
+		r.Header[key] = []string{value} // Header.Set would change Seata's letter case.
 	}
 
 	if isStream(r) {
@@ -83,8 +84,11 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	}
 
 	response, err = t.send(r, name)
-	if err != nil || response == nil {
+	if err != nil {
 		return response, call.Done(err)
+	}
+	if response == nil { // Base has broken the RoundTripper contract.
+		return nil, call.Done(nil)
 	}
 	acceptRedirects(ctx, name, response)
 	if err := receive(r, call, response); err != nil {
@@ -99,15 +103,20 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 // awaited reports whether a commit must wait for the response to r. It does not wait for read-only requests and
 // streams, because they may stay open indefinitely.
 func awaited(r *nethttp.Request) bool {
-	return !httpreply.IsSafe(r.Method) && r.Method != nethttp.MethodConnect && r.URL != nil && !isStream(r)
+	if httpreply.IsSafe(r.Method) || r.Method == nethttp.MethodConnect {
+		return false
+	}
+	return r.URL != nil && !isStream(r)
 }
 
 // isStream reports whether r opens a stream: server-sent events, a Connect stream, or a gRPC call whose length is
 // unknown.
 func isStream(r *nethttp.Request) bool {
-	content := r.Header.Get("Content-Type")
-	return r.Header.Get("Accept") == "text/event-stream" || strings.HasPrefix(content, "application/connect+") ||
-		strings.HasPrefix(content, "application/grpc") && r.ContentLength <= 0
+	contentType := r.Header.Get("Content-Type")
+	isEventStream := r.Header.Get("Accept") == "text/event-stream"
+	isConnectStream := strings.HasPrefix(contentType, "application/connect+")
+	isGRPCStream := strings.HasPrefix(contentType, "application/grpc") && r.ContentLength <= 0
+	return isEventStream || isConnectStream || isGRPCStream
 }
 
 // responseError returns err if it is not nil. Otherwise, it returns an error if the response's status is 400 or above.
@@ -161,8 +170,9 @@ func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 			nethttp.Error(w, err.Error(), nethttp.StatusBadRequest)
 			return
 		}
-		if reflect.ValueOf(ctx).Comparable() && ctx != r.Context() {
-			// The request's context may have a type on which != panics.
+		// Check Comparable first, because the request's context may have a type on which != panics.
+		contextChanged := reflect.ValueOf(ctx).Comparable() && ctx != r.Context()
+		if contextChanged {
 			r = r.WithContext(ctx)
 		}
 		switch {

@@ -15,7 +15,8 @@ import (
 // receive records a response's outcome and receipt in call. It wraps the body of a successful response, so that the
 // final receipt or a read error is recorded too.
 func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Response) error {
-	status, failed := response.StatusCode, failure(response, grpcFailure(response.Header))
+	status := response.StatusCode
+	failed := failure(response, grpcFailure(response.Header))
 	if goesOn(response) {
 		call.MayOutlast()
 	}
@@ -84,14 +85,22 @@ func (b *body) Read(p []byte) (int, error) {
 	ctx := b.request.Context()
 	mayCancel := b.response.ContentLength < 0 || ctx.Err() != nil
 	n, err := b.ReadCloser.Read(p)
-	switch {
-	case err == nil || b.ended.Swap(true):
-	case err == io.EOF:
+	if err == nil {
+		return n, nil
+	}
+	if alreadyEnded := b.ended.Swap(true); alreadyEnded {
+		return n, err
+	}
+
+	if err == io.EOF {
 		failed := grpcFailure(b.response.Trailer)
 		if refused := b.call.Done(failed, b.response.Trailer); failed == nil && refused != nil {
 			return 0, refused
 		}
-	case !mayCancel || !errors.Is(ctx.Err(), context.Canceled):
+		return n, err
+	}
+	cancelledByCaller := mayCancel && errors.Is(ctx.Err(), context.Canceled)
+	if !cancelledByCaller {
 		_ = b.call.Done(err)
 	}
 	return n, err

@@ -109,8 +109,10 @@ func Check(address string) error {
 	if host == "" {
 		return fmt.Errorf("%w %q: the host is missing", ErrAddress, address)
 	}
-	_, notIP := netip.ParseAddr(host)
-	if strings.ContainsAny(host, " \t\r\n/,;@") || notIP != nil && strings.ContainsAny(host, ":[]%") {
+	_, ipErr := netip.ParseAddr(host)
+	hasSeparator := strings.ContainsAny(host, " \t\r\n/,;@")
+	malformedIPv6 := ipErr != nil && strings.ContainsAny(host, ":[]%")
+	if hasSeparator || malformedIPv6 {
 		return fmt.Errorf("%w %q: the host is no name and no address", ErrAddress, address)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
@@ -124,8 +126,9 @@ func Check(address string) error {
 func FromSeata(text string) (string, error) {
 	address := strings.TrimSpace(text)
 	if i := strings.LastIndexByte(address, ':'); i > 0 && !strings.HasPrefix(address, "[") {
-		if ip, err := netip.ParseAddr(address[:i]); err == nil && ip.Is6() {
-			address = net.JoinHostPort(ip.WithZone("").Unmap().String(), address[i+1:])
+		host, port := address[:i], address[i+1:]
+		if ip, err := netip.ParseAddr(host); err == nil && ip.Is6() {
+			address = net.JoinHostPort(ip.WithZone("").Unmap().String(), port)
 		}
 	}
 	return address, Check(address)
@@ -166,8 +169,9 @@ func List(text string) (all []string) {
 
 // WithPort appends port to address, unless address already has a port. address is a host, or a URL without a path.
 func WithPort(address, port string) string {
-	host := address[strings.LastIndexAny(address, "/]")+1:]
-	if strings.Contains(host, ":") {
+	// Skip the colons in a URL's scheme and in a bracketed IPv6 address.
+	tail := address[strings.LastIndexAny(address, "/]")+1:]
+	if strings.Contains(tail, ":") {
 		return address
 	}
 	return address + ":" + port

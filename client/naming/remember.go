@@ -44,20 +44,29 @@ func (m *Remembered) Resolve(ctx context.Context) ([]string, error) {
 	addresses, err := m.resolver.Resolve(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err == nil && len(addresses) > 0 {
-		if !slices.Equal(m.last, addresses) && ReplaceFile(m.path, []byte(strings.Join(addresses, "\n")+"\n")) == nil {
+	if err != nil {
+		return m.fallBackToCache(err)
+	}
+	if len(addresses) == 0 {
+		return m.fallBackToCache(errors.New("the registry lists no coordinator"))
+	}
+
+	if !slices.Equal(m.last, addresses) {
+		text := strings.Join(addresses, "\n") + "\n"
+		if ReplaceFile(m.path, []byte(text)) == nil {
 			m.last = slices.Clone(addresses)
 		}
-		return addresses, nil
 	}
-	if err == nil {
-		err = errors.New("the registry lists no coordinator")
+	return addresses, nil
+}
+
+// fallBackToCache returns the cached addresses, together with an error that wraps cause, the registry's failure.
+func (m *Remembered) fallBackToCache(cause error) ([]string, error) {
+	cached, savedAt, readErr := m.read()
+	if len(cached) == 0 {
+		return nil, errors.Join(cause, readErr)
 	}
-	old, at, readErr := m.read()
-	if len(old) == 0 {
-		return nil, errors.Join(err, readErr)
-	}
-	return old, fmt.Errorf("%w (%s of %s): %w", ErrRemembered, m.path, at.Format(time.RFC3339), err)
+	return cached, fmt.Errorf("%w (%s of %s): %w", ErrRemembered, m.path, savedAt.Format(time.RFC3339), cause)
 }
 
 // Watch calls the Watch method of the wrapped Resolver. If that Resolver is not a Watcher, Watch just blocks until ctx
@@ -77,12 +86,11 @@ func ReplaceFile(path string, text []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = file.Write(text)
-	err = errors.Join(err, file.Close())
-	if err == nil {
-		err = os.Rename(file.Name(), path)
+	_, writeErr := file.Write(text)
+	if err := errors.Join(writeErr, file.Close()); err != nil {
+		return errors.Join(err, os.Remove(file.Name()))
 	}
-	if err != nil {
+	if err := os.Rename(file.Name(), path); err != nil {
 		return errors.Join(err, os.Remove(file.Name()))
 	}
 	return nil
@@ -94,12 +102,13 @@ func (m *Remembered) read() (addresses []string, at time.Time, err error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, at, nil // Nothing has been cached yet. The registry's error is enough to explain the failure.
 	}
-	if err == nil && info.Size() > maxRemembered {
-		err = fmt.Errorf("remembered coordinator nodes: %s has %d bytes; it is no list of addresses", m.path, info.Size())
-	}
 	if err != nil {
 		return nil, at, err
 	}
+	if info.Size() > maxRemembered {
+		return nil, at, fmt.Errorf("remembered coordinator nodes: %s has %d bytes; it is no list of addresses", m.path, info.Size())
+	}
+
 	text, err := bounded.Text.ReadFile(m.path)
 	if err != nil {
 		return nil, at, fmt.Errorf("remembered coordinator nodes: %w", err)

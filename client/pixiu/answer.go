@@ -33,12 +33,14 @@ type answer struct {
 
 // WriteHeader implements http.ResponseWriter. The first final status ends the transaction.
 func (a *answer) WriteHeader(status int) {
-	if a.decided || status < http.StatusOK {
+	informational := status < http.StatusOK // A 1xx status is not final.
+	if a.decided || informational {
 		if !a.replaced {
 			a.ResponseWriter.WriteHeader(status)
 		}
 		return
 	}
+
 	a.decided = true
 	defer a.cancel()
 	err := a.decide(status)

@@ -75,9 +75,11 @@ func (c *Config) check() error {
 // requests to Dubbo, does the same.
 func (c *Config) route(r *http.Request) Route {
 	path := strings.ToLower(r.URL.Path)
-	for _, one := range c.Routes {
-		if strings.HasPrefix(path, strings.ToLower(one.Prefix)) && (len(one.Methods) == 0 || slices.Contains(one.Methods, r.Method)) {
-			return one
+	for _, route := range c.Routes {
+		pathMatches := strings.HasPrefix(path, strings.ToLower(route.Prefix))
+		methodMatches := len(route.Methods) == 0 || slices.Contains(route.Methods, r.Method)
+		if pathMatches && methodMatches {
+			return route
 		}
 	}
 	return Route{Transaction: None}
@@ -119,9 +121,9 @@ func (f *factory) Apply() error {
 
 // PrepareFilterChain implements filter.HttpFilterFactory.
 func (f *factory) PrepareFilterChain(_ *pixiuhttp.HttpContext, chain filter.FilterChain) error {
-	one := &passage{factory: f}
-	chain.AppendDecodeFilters(one)
-	chain.AppendEncodeFilters(one)
+	requestFilter := &passage{factory: f}
+	chain.AppendDecodeFilters(requestFilter)
+	chain.AppendEncodeFilters(requestFilter)
 	return nil
 }
 
@@ -203,14 +205,23 @@ func (p *passage) Encode(hc *pixiuhttp.HttpContext) filter.FilterStatus {
 	}
 	stop := closeAtEnd(p.answer.request.Context(), stream.Stream)
 	defer stop()
-	body, err := io.ReadAll(io.LimitReader(stream.Stream, maxBody+1))
-	if err == nil && len(body) > maxBody {
-		err = fmt.Errorf("an answer in a transaction may have %d bytes", maxBody)
-	}
+	body, err := readLimited(stream.Stream)
 	if err != nil {
 		clear(hc.Writer.Header()) // Drop the service's headers, such as Content-Length.
 		return refuse(hc, pixiuhttp.BadGateway.WithError(fmt.Errorf("the answer of the service: %w", err)))
 	}
 	hc.TargetResp = pixiuclient.NewUnaryResponse(body)
 	return filter.Continue
+}
+
+// readLimited reads a service's response to its end. It fails if the response is larger than maxBody.
+func readLimited(r io.Reader) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(r, maxBody+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(body) > maxBody {
+		return nil, fmt.Errorf("an answer in a transaction may have %d bytes", maxBody)
+	}
+	return body, nil
 }

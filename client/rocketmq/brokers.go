@@ -54,16 +54,18 @@ func (b *brokers) endTransaction(ctx context.Context, h half, group string, deci
 	}
 	address := fmt.Sprintf("%s:%d", id.Addr, id.Port)
 	err = b.endAt(ctx, address, h.Result, fields)
+	if err == nil {
+		return nil
+	}
+
+	// The broker may be gone, frozen or demoted to a replica, or another broker may have taken its address. Try the
+	// current master.
+	current, failed := b.master(ctx, h.Message.Topic, h.Result.MessageQueue.BrokerName)
+	if failed == nil && current != address {
+		err = b.endAt(ctx, current, h.Result, fields)
+	}
 	if err != nil {
-		// The broker may be gone, frozen or demoted to a replica, or another broker may have taken its address. Try the
-		// current master.
-		current, failed := b.master(ctx, h.Message.Topic, h.Result.MessageQueue.BrokerName)
-		if failed == nil && current != address {
-			err = b.endAt(ctx, current, h.Result, fields)
-		}
-		if err != nil {
-			return fmt.Errorf("end the half message %s: %w", h.Result.MsgID, errors.Join(err, failed))
-		}
+		return fmt.Errorf("end the half message %s: %w", h.Result.MsgID, errors.Join(err, failed))
 	}
 	return nil
 }
@@ -90,17 +92,27 @@ func (b *brokers) endAt(ctx context.Context, address string, sent *result, field
 		return err
 	}
 	unique := sent.OffsetMsgID != "" // Without OffsetMsgID, MsgID is derived from the offset and is not unique.
-	if unique && answer.Code == codeSuccess && len(answer.Body) > 0 && !bytes.Contains(answer.Body, []byte(sent.MsgID)) {
+	messageRead := answer.Code == codeSuccess && len(answer.Body) > 0
+	if unique && messageRead && !bytes.Contains(answer.Body, []byte(sent.MsgID)) {
 		return fmt.Errorf("%w: %s has another one in its place", errLost, address)
 	}
+
 	answer, err = b.Call(ctx, address, codeEndTransaction, fields)
-	if err == nil && answer.Code == codeTooLate {
-		fields["fromTransactionCheck"] = "true"
-		answer, err = b.Call(ctx, address, codeEndTransaction, fields)
-	}
-	if err != nil || answer.Code == codeSuccess {
+	if err != nil {
 		return err
 	}
+	if answer.Code == codeTooLate {
+		// Send the decision again, marked as the reply to a check-back.
+		fields["fromTransactionCheck"] = "true"
+		answer, err = b.Call(ctx, address, codeEndTransaction, fields)
+		if err != nil {
+			return err
+		}
+	}
+	if answer.Code == codeSuccess {
+		return nil
+	}
+
 	err = fmt.Errorf("the broker %s answers %d: %s", sent.MessageQueue.BrokerName, answer.Code, answer.Remark)
 	if slices.Contains(lostRemarks, answer.Remark) {
 		return fmt.Errorf("%w: %w", errLost, err)

@@ -44,10 +44,10 @@ func ExampleContext() {
 	err = c.Subscribe("orders", consumer.MessageSelector{}, func(ctx context.Context, messages ...*primitive.MessageExt) (consumer.ConsumeResult, error) {
 		for _, m := range messages {
 			ctx, err := rocketmq.Context(ctx, m, carry.Policy{})
-			if err == nil {
-				err = handle(ctx, m)
-			}
 			if err != nil {
+				return consumer.ConsumeRetryLater, err
+			}
+			if err := handle(ctx, m); err != nil {
 				return consumer.ConsumeRetryLater, err
 			}
 		}

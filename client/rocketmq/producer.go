@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"strconv"
 	"time"
 
@@ -127,11 +126,12 @@ func (p *Producer) start() error {
 	if err := asked.Start(); err != nil {
 		return err
 	}
+
 	sender, err := producer.NewDefaultProducer(append(shared, producer.WithGroupName(p.cfg.Group+"-half"))...)
-	if err == nil {
-		err = sender.Start()
-	}
 	if err != nil {
+		return errors.Join(err, asked.Shutdown())
+	}
+	if err := sender.Start(); err != nil {
 		return errors.Join(err, asked.Shutdown())
 	}
 	p.sender = sender
@@ -212,10 +212,11 @@ func (p *Producer) store(ctx context.Context, m *primitive.Message) (*primitive.
 // delivered returns an error unless the send was fully successful. A status other than SendOK is an error too, because
 // the broker has the message but may still lose it.
 func delivered(m *primitive.Message, result *primitive.SendResult, err error) error {
-	if err == nil && result.Status != primitive.SendOK {
-		err = fmt.Errorf("the broker has it, but not yet on its disk or its replicas (status %d): send it again", result.Status)
-	}
 	if err != nil {
+		return fmt.Errorf("send a message to %s: %w", m.Topic, err)
+	}
+	if result.Status != primitive.SendOK {
+		err := fmt.Errorf("the broker has it, but not yet on its disk or its replicas (status %d): send it again", result.Status)
 		return fmt.Errorf("send a message to %s: %w", m.Topic, err)
 	}
 	return nil
@@ -266,9 +267,12 @@ func (p *Producer) prepare(ctx context.Context, h half) error {
 		return err
 	}
 	*h.sent = *sent
+
+	// Of the message's properties, phase two needs only the producer group.
 	properties := map[string]string{}
-	maps.Copy(properties, m.GetProperties())
-	maps.DeleteFunc(properties, func(key, _ string) bool { return key != primitive.PropertyProducerGroup })
+	if group, ok := m.GetProperties()[primitive.PropertyProducerGroup]; ok {
+		properties[primitive.PropertyProducerGroup] = group
+	}
 	return tcc.Share(ctx, half{
 		Message: &kept{Topic: sent.MessageQueue.Topic, Flag: m.Flag, Properties: properties},
 		Result: &result{SendStatus: "SEND_OK", MsgID: sent.MsgID, MessageQueue: *sent.MessageQueue, QueueOffset: sent.QueueOffset,

@@ -85,12 +85,9 @@ type places []place
 // places returns the documents that are not nil, each with its parser.
 func (d Documents) places() (all places) {
 	for _, p := range []place{
-		{"flow", d.Flow, func(text string) (r Rules, err error) { r.Flow, err = parse[flow.Rule](text); return }},
-		{"isolation", d.Isolation, func(text string) (r Rules, err error) { r.Isolation, err = parse[isolation.Rule](text); return }},
-		{"circuitbreaker", d.CircuitBreaker, func(text string) (r Rules, err error) {
-			r.CircuitBreaker, err = parse[circuitbreaker.Rule](text)
-			return
-		}},
+		{"flow", d.Flow, parseFlowRules},
+		{"isolation", d.Isolation, parseIsolationRules},
+		{"circuitbreaker", d.CircuitBreaker, parseCircuitBreakerRules},
 		{"opensergo", d.OpenSergo, OpenSergo},
 	} {
 		if p.document != nil {
@@ -98,6 +95,21 @@ func (d Documents) places() (all places) {
 		}
 	}
 	return all
+}
+
+func parseFlowRules(text string) (Rules, error) {
+	rules, err := parse[flow.Rule](text)
+	return Rules{Flow: rules}, err
+}
+
+func parseIsolationRules(text string) (Rules, error) {
+	rules, err := parse[isolation.Rule](text)
+	return Rules{Isolation: rules}, err
+}
+
+func parseCircuitBreakerRules(text string) (Rules, error) {
+	rules, err := parse[circuitbreaker.Rule](text)
+	return Rules{CircuitBreaker: rules}, err
 }
 
 // Read implements centre.Source.

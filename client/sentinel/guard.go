@@ -82,7 +82,8 @@ func (r *refusal) Error() string {
 	}
 	switch rule := r.blocked.TriggeredRule().(type) {
 	case *flow.Rule:
-		return fmt.Sprintf("%s: %s allows %v in %v", text, named("flow rule", rule.ID), rule.Threshold, millis(cmp.Or(rule.StatIntervalInMs, base.DefaultIntervalMs)))
+		interval := millis(cmp.Or(rule.StatIntervalInMs, base.DefaultIntervalMs))
+		return fmt.Sprintf("%s: %s allows %v in %v", text, named("flow rule", rule.ID), rule.Threshold, interval)
 	case *isolation.Rule:
 		return fmt.Sprintf("%s: %s allows %d at a time", text, named("isolation rule", rule.ID), rule.Threshold)
 	case *circuitbreaker.Rule:

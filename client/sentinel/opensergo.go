@@ -77,10 +77,13 @@ func OpenSergo(text string) (Rules, error) {
 	if strings.TrimSpace(text) == "[]" { // means "no rules", as in the JSON documents
 		return Rules{}, nil
 	}
+
+	// Read all objects first, because a FaultToleranceRule may refer to a strategy that comes later in the text.
 	var bindings []openSergoObject
 	strategies := map[openSergoKey]strategy{}
 	var errs []error
-	for decoder := yaml.NewDecoder(strings.NewReader(text)); ; {
+	decoder := yaml.NewDecoder(strings.NewReader(text))
+	for {
 		var o openSergoObject
 		err := decoder.Decode(&o)
 		if errors.Is(err, io.EOF) {
@@ -138,7 +141,8 @@ func exactly(spec yaml.Node, into any) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	err = decoder.Decode(into)
-	if wrong := (*yaml.TypeError)(nil); errors.As(err, &wrong) {
+	var wrong *yaml.TypeError
+	if errors.As(err, &wrong) {
 		var errs []error
 		for _, text := range wrong.Errors { // such as "line 1: field burst not found in type sentinel.rateLimit"
 			_, text, _ = strings.Cut(text, ": ") // drop the line number, which is relative to the spec
@@ -169,7 +173,8 @@ func bind(o openSergoObject, strategies map[openSergoKey]strategy) (all Rules, e
 	for _, reference := range spec.Strategies {
 		var found []strategy
 		for key, s := range strategies {
-			if key.name == reference.Name && (reference.Kind == "" || key.kind == reference.Kind) {
+			kindMatches := reference.Kind == "" || key.kind == reference.Kind
+			if key.name == reference.Name && kindMatches {
 				found = append(found, s)
 			}
 		}
@@ -247,32 +252,39 @@ type breaker struct {
 
 func (s *breaker) rules(resource, id string) (Rules, error) {
 	rule := circuitbreaker.Rule{Id: id, Resource: resource, MinRequestAmount: s.MinRequestAmount}
-	var errs [5]error
+	var errs []error
 	switch s.Strategy {
 	case "SlowRequestRatio":
-		var longest uint32
-		longest, errs[0] = duration("slowConditions.maxAllowedRt", s.SlowConditions.MaxAllowedRT)
+		maxAllowed, err := duration("slowConditions.maxAllowedRt", s.SlowConditions.MaxAllowedRT)
+		errs = append(errs, err)
 		rule.Strategy = circuitbreaker.SlowRequestRatio
-		rule.MaxAllowedRtMs = uint64(longest)
+		rule.MaxAllowedRtMs = uint64(maxAllowed)
 	case "ErrorRequestRatio":
 		rule.Strategy = circuitbreaker.ErrorRatio
 		if len(s.ErrorConditions) > 0 {
-			errs[0] = errors.New("errorConditions have no counterpart here: Guard.Counts tells which errors count")
+			errs = append(errs, errors.New("errorConditions have no counterpart here: Guard.Counts tells which errors count"))
 		}
 	default:
-		errs[0] = fmt.Errorf("strategy %q: want SlowRequestRatio or ErrorRequestRatio", s.Strategy)
+		errs = append(errs, fmt.Errorf("strategy %q: want SlowRequestRatio or ErrorRequestRatio", s.Strategy))
 	}
-	percent, err := strconv.ParseUint(strings.TrimSuffix(s.TriggerRatio, "%"), 10, 8)
-	if err != nil || percent < 1 || percent > 100 || !strings.HasSuffix(s.TriggerRatio, "%") {
-		errs[1] = fmt.Errorf("triggerRatio %q: want 1%% to 100%%", s.TriggerRatio)
+
+	digits, hasPercentSign := strings.CutSuffix(s.TriggerRatio, "%")
+	percent, err := strconv.ParseUint(digits, 10, 8)
+	validRatio := err == nil && hasPercentSign && percent >= 1 && percent <= 100
+	if !validRatio {
+		errs = append(errs, fmt.Errorf("triggerRatio %q: want 1%% to 100%%", s.TriggerRatio))
 	}
 	rule.Threshold = float64(percent) / 100
-	rule.StatIntervalMs, errs[2] = duration("statDuration", s.StatDuration)
-	rule.RetryTimeoutMs, errs[3] = duration("recoveryTimeout", s.RecoveryTimeout)
+
+	rule.StatIntervalMs, err = duration("statDuration", s.StatDuration)
+	errs = append(errs, err)
+	rule.RetryTimeoutMs, err = duration("recoveryTimeout", s.RecoveryTimeout)
+	errs = append(errs, err)
 	if s.MinRequestAmount == 0 {
-		errs[4] = errors.New("minRequestAmount: want at least 1")
+		errs = append(errs, errors.New("minRequestAmount: want at least 1"))
 	}
-	return Rules{CircuitBreaker: []circuitbreaker.Rule{rule}}, errors.Join(errs[:]...)
+	// Join ignores the elements of errs that are nil.
+	return Rules{CircuitBreaker: []circuitbreaker.Rule{rule}}, errors.Join(errs...)
 }
 
 // local returns an error unless limitMode is "Local". Other modes would require the instances of a service to share a
@@ -296,8 +308,10 @@ var (
 func duration(field, text string) (uint32, error) {
 	if parts := durationForm.FindStringSubmatch(text); parts != nil {
 		n, err := strconv.ParseUint(parts[1], 10, 32)
-		if all := n * uint64(durationUnits[parts[2]]/time.Millisecond); err == nil && all <= math.MaxUint32 {
-			return uint32(all), nil
+		unit := durationUnits[parts[2]]
+		totalMillis := n * uint64(unit/time.Millisecond)
+		if err == nil && totalMillis <= math.MaxUint32 {
+			return uint32(totalMillis), nil
 		}
 	}
 	return 0, fmt.Errorf("%s %q: want a time such as 500ms, 1s or 5min, and at most 49 days", field, text)

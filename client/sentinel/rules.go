@@ -144,13 +144,16 @@ func (r Rules) with(more Rules) Rules {
 func parse[R any](text string) (rules []R, err error) {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
-	err = decoder.Decode(&rules)
-	if err == nil {
-		_, err = decoder.Token()
-		if err == io.EOF {
-			return rules, nil
-		}
-		err = errors.New("there is more after the array")
+	if err := decoder.Decode(&rules); err != nil {
+		return nil, withFormatHint(err)
 	}
-	return nil, fmt.Errorf(`%w; want a JSON array with the fields of sentinel-golang, such as "resource" and "threshold"`, err)
+	if _, err := decoder.Token(); err != io.EOF {
+		return nil, withFormatHint(errors.New("there is more after the array"))
+	}
+	return rules, nil
+}
+
+// withFormatHint adds a description of the expected JSON format to err.
+func withFormatHint(err error) error {
+	return fmt.Errorf(`%w; want a JSON array with the fields of sentinel-golang, such as "resource" and "threshold"`, err)
 }

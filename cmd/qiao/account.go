@@ -93,8 +93,9 @@ to the file first-account-token in its data directory. Only that user can read t
 		if err := a.AddFirst(ctx, operator.FirstAccount{Token: strings.TrimSpace(string(token)), Name: args[0], Password: password}); err != nil {
 			return err
 		}
-		return a.printResult(out, fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", display.Escape(args[0]), display.Escape(args[0])),
-			map[string]string{"name": args[0], "role": string(operator.Administer)})
+		name := display.Escape(args[0])
+		message := fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", name, name)
+		return a.printResult(out, message, map[string]string{"name": args[0], "role": string(operator.Administer)})
 	})
 	cmd.Flags().StringVar(&file, "first-token-file", "", "the `file` with the server's first-account token; default: the path that the server reports")
 	return cmd
@@ -170,7 +171,10 @@ instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
 				}
 			}
 		}
-		return a.printResult(out, fmt.Sprintf("%s has the role %s until %s; the access token is in %s", display.Escape(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path),
+
+		message := fmt.Sprintf("%s has the role %s until %s; the access token is in %s",
+			display.Escape(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path)
+		return a.printResult(out, message,
 			map[string]string{"name": made.Name, "role": string(made.Role), "ends": made.Ends.Format(time.RFC3339), "file": path})
 	})
 	roleFlag(cmd, &token.Role, "of the saved access token (default: your own role)")
@@ -273,7 +277,8 @@ func newAccountRoleCommand() *cobra.Command {
 		if err := a.ChangeAccount(ctx, args[0], operator.AccountChange{Role: operator.Role(args[1])}); err != nil {
 			return err
 		}
-		return a.printResult(out, fmt.Sprintf("%s has the role %s", display.Escape(args[0]), display.Escape(args[1])), map[string]string{"name": args[0], "role": args[1]})
+		message := fmt.Sprintf("%s has the role %s", display.Escape(args[0]), display.Escape(args[1]))
+		return a.printResult(out, message, map[string]string{"name": args[0], "role": args[1]})
 	})
 }
 

@@ -93,16 +93,20 @@ JSON object, in which figures that the server does not publish are null.`,
 func (f *benchFlags) run(cmd *cobra.Command) error {
 	f.options.Mode = load.Mode(f.mode)
 	progress := func(p load.Progress) { fmt.Fprintln(cmd.ErrOrStderr(), p) }
+	useTLS := f.tls != certs.Files{}
+
 	measure := load.Run
 	if f.bare {
-		if f.tls != (certs.Files{}) || f.options.Mode == load.TCC || f.options.Conflict > 0 || cmd.Flags().Changed("target") {
+		needsRealServer := useTLS || f.options.Mode == load.TCC || f.options.Conflict > 0 || cmd.Flags().Changed("target")
+		if needsRealServer {
 			return usageError{errors.New("--bare goes with --mode at or empty, and without --target, --conflict and TLS: there is nothing behind it to conflict")}
 		}
 		measure = f.runBare
 	} else if f.dir != "" {
 		return usageError{errors.New("--dir goes with --bare only")}
 	}
-	if f.tls != (certs.Files{}) {
+
+	if useTLS {
 		source, err := certs.Open(f.tls, slog.New(slog.DiscardHandler))
 		if err != nil {
 			return usageError{err}

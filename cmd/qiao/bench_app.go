@@ -25,14 +25,18 @@ import (
 // benchAppFlags holds the flags of "qiao bench app", which uses package appbench to measure an application on real
 // databases.
 type benchAppFlags struct {
-	options             appbench.Options
-	client              client.Config
-	workloads, modes    []string
-	callers, pool       int
-	delay               time.Duration
-	dir, profile, token string
-	tls                 certs.Files
-	json                bool
+	options   appbench.Options
+	client    client.Config
+	workloads []string
+	modes     []string
+	callers   int           // --concurrency; 0 keeps each workload's default
+	pool      int           // --max-open-conns
+	delay     time.Duration // simulated network delay per round trip
+	dir       string
+	profile   string
+	token     string
+	tls       certs.Files
+	json      bool
 }
 
 const benchAppIntroduction = `app measures the throughput, latency and cost of an application that uses the SDK. It
@@ -163,6 +167,10 @@ func newBenchAppCommand() *cobra.Command {
 
 // selectRuns validates the flags that shape the load, and stores the selected workloads and modes in f.options.
 func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
+	const (
+		minTurnDuration  = 10 * time.Millisecond
+		minOrdersPerTurn = 10 // with fewer orders, a single order would distort the rate
+	)
 	o := &f.options
 	switch {
 	case o.Duration <= 0, o.Timeout <= 0, f.callers <= 0 && cmd.Flags().Changed("concurrency"):
@@ -171,10 +179,9 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 		return errors.New("--warmup and --max-open-conns must not be negative")
 	case o.Rate < 0:
 		return errors.New("--rate must not be negative")
-	case o.Turns < 1, o.Turns > 1 && o.Duration/time.Duration(o.Turns) < 10*time.Millisecond:
+	case o.Turns < 1, o.Turns > 1 && o.Duration/time.Duration(o.Turns) < minTurnDuration:
 		return errors.New("--turns must be at least 1, and leave each turn 10ms of --duration")
-	case o.Rate > 0 && float64(o.Rate)*o.Duration.Seconds() < float64(10*o.Turns):
-		// with so few orders, a single order would distort the rate
+	case o.Rate > 0 && float64(o.Rate)*o.Duration.Seconds() < float64(minOrdersPerTurn*o.Turns):
 		return errors.New("at this --rate a turn has fewer than 10 orders: raise --duration, or lower --turns")
 	case f.delay < 0, f.delay > time.Second:
 		return errors.New("--delay must be between 0 and 1s")
@@ -195,7 +202,9 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 			w.MaxOpenConns = f.pool
 		}
 	}
-	o.MinOrders, o.Settle, o.Progress = 1, 30*time.Second, cmd.ErrOrStderr()
+	o.MinOrders = 1
+	o.Settle = 30 * time.Second
+	o.Progress = cmd.ErrOrStderr()
 	return nil
 }
 
@@ -217,7 +226,9 @@ func (f *benchAppFlags) selectDatabase() error {
 	if err := checkDatabase(s.Driver, s.DSN); err != nil {
 		return err
 	}
-	if (s.Driver == "sqlite") != (s.DSN == "") {
+	needsDSN := s.Driver != "sqlite"
+	hasDSN := s.DSN != ""
+	if needsDSN != hasDSN {
 		return errors.New("mysql and pgx need --dsn; sqlite takes none, as it works on new files in --dir")
 	}
 	return nil

@@ -59,7 +59,8 @@ func (f *benchFlags) runBare(ctx context.Context, o load.Options, progress func(
 	if err := json.NewDecoder(stdout).Decode(&at); err != nil {
 		return nil, fmt.Errorf("the responder did not start: %w", err)
 	}
-	o.Target, o.Metrics = at.Target, at.Metrics
+	o.Target = at.Target
+	o.Metrics = at.Metrics
 	return load.Run(ctx, o, progress)
 }
 
@@ -102,9 +103,9 @@ func respond(cmd *cobra.Command, branches int, dir string) (err error) {
 	server := &http.Server{Handler: responderMetrics(responder)}
 	go func() { _ = server.Serve(metrics) }() // returns when the server is closed
 	defer server.Close()
-	if err := json.NewEncoder(cmd.OutOrStdout()).Encode(responderAddresses{
-		Target: listener.Addr().String(), Metrics: "http://" + metrics.Addr().String(),
-	}); err != nil {
+
+	addresses := responderAddresses{Target: listener.Addr().String(), Metrics: "http://" + metrics.Addr().String()}
+	if err := json.NewEncoder(cmd.OutOrStdout()).Encode(addresses); err != nil {
 		return errors.Join(err, listener.Close())
 	}
 	return responder.Serve(cmd.Context(), listener)

@@ -14,7 +14,8 @@ import (
 // their rates.
 func (f *benchFlags) compareHTTP(cmd *cobra.Command, progress func(load.Progress)) error {
 	o := f.options
-	if f.bare || cmd.Flags().Changed("mode") && o.Mode != load.TCC {
+	otherModeRequested := cmd.Flags().Changed("mode") && o.Mode != load.TCC
+	if f.bare || otherModeRequested {
 		return usageError{errors.New("--http measures TCC on a server: leave out --mode and --bare")}
 	}
 	o.Mode = load.TCC
@@ -23,10 +24,12 @@ func (f *benchFlags) compareHTTP(cmd *cobra.Command, progress func(load.Progress
 	overHTTP, err := load.Run(cmd.Context(), o, progress)
 	if errors.Is(err, load.ErrOptions) {
 		return usageError{err}
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
-	o.Participant = ""
+
+	o.Participant = "" // without an HTTP participant, the load uses Seata's protocol
 	overSeata, err := load.Run(cmd.Context(), o, progress)
 	if err != nil {
 		return err

@@ -53,7 +53,7 @@ file private. For a large installation, use your company's CA instead.`,
 				return usageError{fmt.Errorf("%s: name at least one certificate, such as server", cmd.CommandPath())}
 			}
 			for _, name := range args {
-				if name == "" || name == "ca" || name != strings.Trim(name, ". ") || strings.ContainsAny(name, `/\:`) {
+				if !isValidCertName(name) {
 					return usageError{fmt.Errorf("%q cannot be the name of a certificate's file", name)}
 				}
 			}
@@ -68,6 +68,15 @@ file private. For a large installation, use your company's CA instead.`,
 	cmd.Flags().IntVar(&f.days, "days", 365, "how many days the certificates are valid")
 	cmd.Flags().BoolVar(&f.asJSON, "json", false, "print the files' names as JSON")
 	return cmd
+}
+
+// isValidCertName reports whether name can be the base name of a certificate's files. The name "ca" is reserved for the
+// certificate authority.
+func isValidCertName(name string) bool {
+	if name == "" || name == "ca" {
+		return false
+	}
+	return name == strings.Trim(name, ". ") && !strings.ContainsAny(name, `/\:`)
 }
 
 // certReport lists the files that "qiao cert" has written.
@@ -107,7 +116,8 @@ func (f *certFlags) run(names []string, out io.Writer) error {
 		r.Files = append(r.Files, pair.Cert, pair.Key)
 		if f.browser {
 			path := authority.Path(name + ".p12")
-			r.Files, r.Passwords[path] = append(r.Files, path), rand.Text()
+			r.Files = append(r.Files, path)
+			r.Passwords[path] = rand.Text()
 			if err := writePKCS12(path, pair, r.Passwords[path]); err != nil {
 				return err
 			}
@@ -146,10 +156,10 @@ func writePKCS12(path string, files certs.Files, password string) error {
 // checkHosts verifies that each host is a plain host name or IP address. Any other value, such as an address with a
 // port, would never match when a client verifies the certificate.
 func checkHosts(hosts []string) error {
+	const nameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.*"
+	invalidInName := func(r rune) bool { return !strings.ContainsRune(nameCharacters, r) }
 	for _, host := range hosts {
-		isName := host != "" && !strings.ContainsFunc(host, func(r rune) bool {
-			return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.*", r)
-		})
+		isName := host != "" && !strings.ContainsFunc(host, invalidInName)
 		if !isName && net.ParseIP(host) == nil {
 			return usageError{fmt.Errorf("--host %q: want a name such as tc.internal, or an address such as 10.0.0.5, without a port", host)}
 		}

@@ -60,7 +60,10 @@ respond needs attention.`,
 // report.
 func (a *apiFlags) printNodes(ctx context.Context, out io.Writer) {
 	o, err := a.Overview(ctx)
-	if err != nil || !doctor.Leaderless(&o) || a.asJSON {
+	if err != nil {
+		return
+	}
+	if !doctor.Leaderless(&o) || a.asJSON {
 		return
 	}
 	_ = a.print(out, nil, func(out io.Writer) {
@@ -205,7 +208,8 @@ leader's machine. Requests wait for a few milliseconds, and none fails.`,
 		if err := m.ActOnMember(ctx, args[0], operator.MemberAction{Kind: operator.PassLead, Who: operatorName()}); err != nil {
 			return err
 		}
-		return m.await(ctx, args[0], "node "+args[0]+" does not lead yet", func(n *operator.Member) bool { return n != nil && n.Role == operator.Leader })
+		isLeader := func(n *operator.Member) bool { return n != nil && n.Role == operator.Leader }
+		return m.await(ctx, args[0], "node "+args[0]+" does not lead yet", isLeader)
 	})
 }
 
@@ -225,20 +229,25 @@ func (m *membership) add(ctx context.Context, name, address string) error {
 	if err != nil {
 		return err
 	}
-	if known == nil || known.Address != address || known.Role != operator.Learner {
+	alreadyLearner := known != nil && known.Address == address && known.Role == operator.Learner
+	if !alreadyLearner {
 		if err := m.ActOnMember(ctx, name, operator.MemberAction{Kind: operator.AddNode, Address: address, Who: operatorName()}); err != nil {
 			return err
 		}
 	}
-	return m.await(ctx, name, "node "+name+" is added, but has no vote yet", func(n *operator.Member) bool { return n != nil && n.Votes() && n.Answers })
+	isLiveVoter := func(n *operator.Member) bool { return n != nil && n.Votes() && n.Answers }
+	return m.await(ctx, name, "node "+name+" is added, but has no vote yet", isLiveVoter)
 }
 
 // find returns the status of the named node, or nil if it is not a member of the cluster.
 func (m *membership) find(ctx context.Context, name string) (*operator.Member, error) {
 	page, err := m.Members(ctx)
-	i := slices.IndexFunc(page.Items, func(n operator.Member) bool { return n.Name == name })
-	if err != nil || i < 0 {
+	if err != nil {
 		return nil, err
+	}
+	i := slices.IndexFunc(page.Items, func(n operator.Member) bool { return n.Name == name })
+	if i < 0 {
+		return nil, nil
 	}
 	return &page.Items[i], nil
 }
@@ -248,7 +257,8 @@ func (m *membership) remove(ctx context.Context, name string) error {
 	if err := m.ActOnMember(ctx, name, operator.MemberAction{Kind: operator.RemoveNode, Who: operatorName()}); err != nil {
 		return err
 	}
-	return m.await(ctx, name, "node "+name+" is being removed, but has its vote still", func(n *operator.Member) bool { return n == nil || n.Role == operator.Leaving })
+	hasLeft := func(n *operator.Member) bool { return n == nil || n.Role == operator.Leaving }
+	return m.await(ctx, name, "node "+name+" is being removed, but has its vote still", hasLeft)
 }
 
 // replace adds the node newName, and then removes the node oldName. It skips any step that is already done, so an
@@ -265,7 +275,9 @@ func (m *membership) replace(ctx context.Context, old, name, address string) err
 	if gone == nil && there == nil {
 		return &operator.Error{Code: operator.CodeNotFound, Message: fmt.Sprintf("no node of the cluster is called %.80q", old), Remedy: "see qiao cluster status"}
 	}
-	if there == nil || there.Address != address || !there.Votes() { // otherwise an earlier attempt has added the node
+
+	alreadyAdded := there != nil && there.Address == address && there.Votes()
+	if !alreadyAdded {
 		if err := m.add(ctx, name, address); err != nil {
 			return err
 		}
@@ -304,7 +316,8 @@ func (m *membership) await(ctx context.Context, name, otherwise string, done fun
 			return fmt.Errorf("%s after %v: the cluster goes on with it; see qiao cluster status\n%s",
 				otherwise, m.wait, howFar(name, node, err))
 		}
-		if line := howFar(name, node, err); time.Since(told) >= toldEvery && line != said {
+		line := howFar(name, node, err)
+		if time.Since(told) >= toldEvery && line != said {
 			told = time.Now()
 			said = line
 			fmt.Fprintln(m.progress, line)

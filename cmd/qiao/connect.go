@@ -33,10 +33,12 @@ type apiFlags struct {
 	*operator.Client
 	// server is one address, or a comma-separated list of addresses.
 	server string
-	// config is the path of a server's configuration file (--config). If the addresses are taken from that file and it
-	// configures a cluster node, ownNode is that node's advertised address.
-	config, ownNode string
-	asJSON          bool
+	// configFile is the path of a server's configuration file (--config).
+	config string
+	// ownNode is the advertised address of the cluster node that configFile describes. It is set only if the servers'
+	// addresses are taken from that file.
+	ownNode string
+	asJSON  bool
 	// tokenFile is the path of a file with an access token, for a server that has accounts.
 	tokenFile string
 	// tls names the CA file that verifies the server, and the client's certificate and key.
@@ -59,14 +61,15 @@ func (a *apiFlags) flags(flags *pflag.FlagSet) {
 
 // tlsFlags adds the flags of commands that connect to a server with TLS.
 func tlsFlags(flags *pflag.FlagSet, files *certs.Files) {
-	for _, f := range []struct {
+	definitions := []struct {
 		value       *string
 		name, about string
 	}{
 		{&files.CA, "tls-ca-file", "connect with TLS, and verify the server with the CA certificate in this `file`"},
 		{&files.Cert, "tls-cert-file", "the `file` with a client certificate, if the server requires one"},
 		{&files.Key, "tls-key-file", "the `file` with the private key of --tls-cert-file"},
-	} {
+	}
+	for _, f := range definitions {
 		own := config.Env("client-" + f.name)
 		servers := config.Env(f.name)
 		flags.StringVar(f.value, f.name, cmp.Or(os.Getenv(own), os.Getenv(servers)),
@@ -105,7 +108,9 @@ func (a *apiFlags) takeServers(cfg config.Config) {
 	var servers []string
 	if own, err := daemon.ForCluster(cfg, slog.New(slog.DiscardHandler)); err == nil {
 		host, port, _ := net.SplitHostPort(own.Listen) // config.Load has validated it
-		if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
+		ip, err := netip.ParseAddr(host)
+		listensOnAllAddresses := host == "" || (err == nil && ip.IsUnspecified())
+		if listensOnAllAddresses {
 			host = "127.0.0.1"
 		}
 		servers = append(servers, net.JoinHostPort(host, port))
@@ -130,15 +135,17 @@ func (a *apiFlags) takeCertificates(t *config.TLS) {
 	// Decide whether to present the server's certificate as our client certificate. The server may require one because
 	// of a command-line flag, which the file does not show. So also present it if the user has set no TLS flag and the
 	// key is readable.
-	present := t.ClientCertificates || a.tls == certs.Files{} && isReadable(t.KeyFile)
+	noTLSFlags := a.tls == certs.Files{}
+	present := t.ClientCertificates || (noTLSFlags && isReadable(t.KeyFile))
 	if a.tls.CA == "" {
 		// Without a CA file, trust the server's certificate directly. Other nodes, or a proxy, may have a certificate
 		// from a public CA, so the system's roots may be needed too.
 		a.tls.CA = cmp.Or(t.CAFile, t.CertFile)
 		a.systemRoots = t.CAFile == "" || a.tls.Cert != "" || strings.HasPrefix(a.server, "https://")
 	}
-	if present && a.tls.Cert+a.tls.Key == "" {
-		a.tls.Cert, a.tls.Key = t.CertFile, t.KeyFile
+	if present && a.tls.Cert == "" && a.tls.Key == "" {
+		a.tls.Cert = t.CertFile
+		a.tls.Key = t.KeyFile
 	}
 }
 
@@ -185,7 +192,8 @@ func (a *apiFlags) connect(list string) (*operator.Client, error) {
 
 // urlOf returns the base URL of a server.
 func (a *apiFlags) urlOf(server string) (string, error) {
-	secure, scheme := a.tls != certs.Files{}, "http://"
+	secure := a.tls != certs.Files{}
+	scheme := "http://"
 	switch {
 	case secure && strings.HasPrefix(server, "http://"):
 		return "", fmt.Errorf("--server %s is an address without TLS: begin it with https://, "+
@@ -212,13 +220,14 @@ func (a *apiFlags) transport() (http.RoundTripper, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &http.Transport{DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		nc, err := source.Dial(ctx, network, address)
 		if a.systemRoots && errors.As(err, new(x509.UnknownAuthorityError)) {
 			public := source.Client("")
-			public.RootCAs = nil
+			public.RootCAs = nil // nil selects the system's root CAs
 			return certs.Dial(ctx, new(net.Dialer), public, network, address)
 		}
 		return nc, err
-	}}, nil
+	}
+	return &http.Transport{DialTLSContext: dial}, nil
 }

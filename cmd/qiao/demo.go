@@ -42,7 +42,10 @@ they agree, the last line is "consistent: yes". Otherwise it prints the differen
 				return err
 			}
 			cfg.Out = cmd.OutOrStdout()
-			cfg.Programs = play.Programs{Coordinator: []string{program, childCommand, "server"}, Go: []string{program, childCommand, shopCommand}}
+			cfg.Programs = play.Programs{
+				Coordinator: []string{program, childCommand, "server"},
+				Go:          []string{program, childCommand, shopCommand},
+			}
 			return play.RunCrowd(cmd.Context(), cfg)
 		},
 	}

@@ -78,27 +78,48 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 			return usageError{fmt.Errorf("--ignore-hazards %q: want %s, or some of %v", kind, doctor.AllHazards, ext.HazardKinds())}
 		}
 	}
-	err := d.open(cmd.Flags())
-	if errors.As(err, new(configError)) {
-		// An invalid configuration file is reported as a finding. Contact a server only if the user has named one,
-		// because the server at the default address may be unrelated to the file.
-		err = nil
-		if namesServer(cmd.Flags()) {
-			d.Client, err = d.connect(d.server)
-		}
-	}
-	if err == nil && d.dsn != "" {
-		d.driver = cmp.Or(d.driver, defaultDriver(d.dsn))
-		err = cmp.Or(checkDatabase(d.driver, d.dsn), existingFile(d.driver, d.dsn))
-	}
-	if err != nil {
+	if err := d.openClient(cmd); err != nil {
 		return err
 	}
-	return d.report(cmd.OutOrStdout(), doctor.Run(cmd.Context(), doctor.Config{
-		Server: d.chooseServer(cmd.Context()), OwnNode: d.ownNode, Client: d.Client, Connect: d.connect, File: d.config,
-		Driver: d.driver, DSN: d.dsn, TrustedTriggers: d.trustedTriggers, IgnoreHazards: d.ignoreHazards,
-		Progress: countProgress(cmd.ErrOrStderr(), "checking tables"), RecordProgress: countProgress(cmd.ErrOrStderr(), checkingRecords),
-	}))
+	if d.dsn != "" {
+		d.driver = cmp.Or(d.driver, defaultDriver(d.dsn))
+		if err := checkDatabase(d.driver, d.dsn); err != nil {
+			return err
+		}
+		if err := existingFile(d.driver, d.dsn); err != nil {
+			return err
+		}
+	}
+
+	findings := doctor.Run(cmd.Context(), doctor.Config{
+		Server:          d.chooseServer(cmd.Context()),
+		OwnNode:         d.ownNode,
+		Client:          d.Client,
+		Connect:         d.connect,
+		File:            d.config,
+		Driver:          d.driver,
+		DSN:             d.dsn,
+		TrustedTriggers: d.trustedTriggers,
+		IgnoreHazards:   d.ignoreHazards,
+		Progress:        countProgress(cmd.ErrOrStderr(), "checking tables"),
+		RecordProgress:  countProgress(cmd.ErrOrStderr(), checkingRecords),
+	})
+	return d.report(cmd.OutOrStdout(), findings)
+}
+
+// openClient creates d.Client like apiFlags.open, but tolerates an invalid configuration file, which doctor reports
+// as a finding. In that case, d.Client stays nil unless the user has named a server, because the server at the
+// default address may be unrelated to the file.
+func (d *doctorFlags) openClient(cmd *cobra.Command) error {
+	err := d.open(cmd.Flags())
+	if !errors.As(err, new(configError)) {
+		return err
+	}
+	if !namesServer(cmd.Flags()) {
+		return nil
+	}
+	d.Client, err = d.connect(d.server)
+	return err
 }
 
 // chooseServer returns the address of the server that the checks will contact, so that findings can name it. If
@@ -141,29 +162,34 @@ func (d *doctorFlags) report(out io.Writer, findings []doctor.Finding) error {
 		}
 	} else {
 		for _, f := range findings {
-			mark := "ok      "
-			switch {
-			case !f.OK:
-				mark = "PROBLEM "
-			case f.Remedy != "":
-				mark = "NOTE    "
-			}
-			fmt.Fprintf(out, "%s%s: %s\n", mark, display.Escape(f.Check), display.Escape(f.Found))
-			for _, e := range f.Examples {
-				fmt.Fprintf(out, "        %s %s %s: %s\n", e.At.Format(time.RFC3339),
-					display.Escape(cmp.Or(e.Application, "-")), display.Escape(cmp.Or(e.XID, "-")), display.Escape(e.Cause))
-				printSubject(out, "            ", &e.HazardSubject)
-			}
-			for _, r := range f.Records {
-				fmt.Fprintf(out, "        %s %s branch %d: %s\n", display.Escape(r.Written), display.Escape(r.XID), r.Branch, display.Escape(statusText(r)))
-			}
-			if f.Remedy != "" {
-				fmt.Fprintf(out, "        → %s\n", display.Escape(f.Remedy))
-			}
+			printFinding(out, f)
 		}
 	}
 	if !healthy {
 		return errUnhealthy
 	}
 	return nil
+}
+
+// printFinding prints a finding as text, followed by its examples, its undo records and its remedy.
+func printFinding(out io.Writer, f doctor.Finding) {
+	mark := "ok      "
+	switch {
+	case !f.OK:
+		mark = "PROBLEM "
+	case f.Remedy != "":
+		mark = "NOTE    "
+	}
+	fmt.Fprintf(out, "%s%s: %s\n", mark, display.Escape(f.Check), display.Escape(f.Found))
+	for _, e := range f.Examples {
+		fmt.Fprintf(out, "        %s %s %s: %s\n", e.At.Format(time.RFC3339),
+			display.Escape(cmp.Or(e.Application, "-")), display.Escape(cmp.Or(e.XID, "-")), display.Escape(e.Cause))
+		printSubject(out, "            ", &e.HazardSubject)
+	}
+	for _, r := range f.Records {
+		fmt.Fprintf(out, "        %s %s branch %d: %s\n", display.Escape(r.Written), display.Escape(r.XID), r.Branch, display.Escape(statusText(r)))
+	}
+	if f.Remedy != "" {
+		fmt.Fprintf(out, "        → %s\n", display.Escape(f.Remedy))
+	}
 }

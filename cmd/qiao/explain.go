@@ -57,18 +57,25 @@ of an amount decides whether the counter goes up or down.`,
 				return usageError{errors.New("give the database with --dsn, and one statement in quotes")}
 			}
 			cfg.Driver = cmp.Or(cfg.Driver, driverOf(cfg.DSN))
-			if err := cmp.Or(checkDatabase(cfg.Driver, cfg.DSN), existingFile(cfg.Driver, cfg.DSN)); err != nil {
+			if err := checkDatabase(cfg.Driver, cfg.DSN); err != nil {
 				return err
 			}
+			if err := existingFile(cfg.Driver, cfg.DSN); err != nil {
+				return err
+			}
+
 			e, err := explainFor(cmd.Context(), target, cfg, args[0], sqlArguments(args[1:]))
-			if err == nil && asJSON {
-				err = json.NewEncoder(cmd.OutOrStdout()).Encode(e)
-			}
-			switch {
-			case e.Refusal != "":
+			if e.Refusal != "" {
+				if err == nil && asJSON {
+					_ = json.NewEncoder(cmd.OutOrStdout()).Encode(e) // the refusal is the error to report
+				}
 				return errors.New(display.Escape(e.Refusal))
-			case err != nil || asJSON:
+			}
+			if err != nil {
 				return err
+			}
+			if asJSON {
+				return json.NewEncoder(cmd.OutOrStdout()).Encode(e)
 			}
 			return printExplanation(cmd.OutOrStdout(), e)
 		},
@@ -94,7 +101,9 @@ func parseAroundSQL(cmd *cobra.Command, args []string) (rest []string, err error
 	args = slices.Clone(args)
 	for i := 0; i < len(args); i++ {
 		name, long := strings.CutPrefix(args[i], "--")
-		if flag := cmd.Flags().Lookup(name); long && flag != nil && flag.NoOptDefVal == "" {
+		flag := cmd.Flags().Lookup(name)
+		takesValue := long && flag != nil && flag.NoOptDefVal == ""
+		if takesValue {
 			i++ // skip the flag's value
 		} else if sqlWithDash.MatchString(args[i]) {
 			args[i] = mask + args[i]

@@ -145,7 +145,10 @@ func (d *frameDecoder) lines(in io.Reader) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, maxLine)
 	number := 0
-	for lines.Scan() && d.err == nil {
+	for lines.Scan() {
+		if d.err != nil {
+			break // the output cannot be written
+		}
 		number++
 		d.line(number, lines.Text())
 	}

@@ -64,8 +64,10 @@ func checkProxyAddresses(listen, target string, insecure bool) error {
 		}
 	}
 	host, _, _ := net.SplitHostPort(listen)
-	if ip := net.ParseIP(host); !insecure && host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-		return fmt.Errorf("LISTEN %s: anyone who can reach this address can reach %s; listen on a loopback address, or add --insecure-listen if the network itself is trusted", listen, target)
+	isLoopback := host == "localhost" || net.ParseIP(host).IsLoopback()
+	if !insecure && !isLoopback {
+		return fmt.Errorf("LISTEN %s: anyone who can reach this address can reach %s; "+
+			"listen on a loopback address, or add --insecure-listen if the network itself is trusted", listen, target)
 	}
 	return nil
 }

@@ -18,8 +18,10 @@ import (
 
 // genFlags holds the flags of "qiao gen tcc".
 type genFlags struct {
-	only, out     string
-	check, asJSON bool
+	only   string // --type; empty selects all interfaces
+	out    string
+	check  bool
+	asJSON bool
 }
 
 func newGenCommand() *cobra.Command {
@@ -137,19 +139,20 @@ func (f *genFlags) write(target string, made *actiongen.Result, out io.Writer) e
 		return err
 	}
 	changed := !bytes.Equal(before, made.Code)
+
+	var updateErr error
 	switch {
 	case changed && f.check:
-		err = fmt.Errorf("%s is stale: run qiao gen tcc", target)
+		updateErr = fmt.Errorf("%s is stale: run qiao gen tcc", target)
 	case changed:
-		err = os.WriteFile(target, made.Code, 0o644)
-	default:
-		err = nil
+		updateErr = os.WriteFile(target, made.Code, 0o644)
 	}
+
 	if f.asJSON {
-		return errors.Join(err, printJSON(out, genReport{File: target, Changed: changed, Actions: made.Actions}))
+		return errors.Join(updateErr, printJSON(out, genReport{File: target, Changed: changed, Actions: made.Actions}))
 	}
-	if err != nil {
-		return err
+	if updateErr != nil {
+		return updateErr
 	}
 	_, err = fmt.Fprintf(out, "%s: %d actions\n", target, len(made.Actions))
 	return err

@@ -18,10 +18,17 @@ func printSubject(out io.Writer, indent string, s *operator.HazardSubject) {
 	if s.Branch != 0 {
 		branch = strconv.FormatInt(s.Branch, 10)
 	}
+	fields := []struct{ label, value string }{
+		{"business key", s.Key},
+		{"service", s.Service},
+		{"call", s.Call},
+		{"table", s.Table},
+		{"branch", branch},
+	}
 	var known []string
-	for _, fact := range [][2]string{{"business key", s.Key}, {"service", s.Service}, {"call", s.Call}, {"table", s.Table}, {"branch", branch}} {
-		if fact[1] != "" {
-			known = append(known, fact[0]+": "+display.Escape(fact[1]))
+	for _, field := range fields {
+		if field.value != "" {
+			known = append(known, field.label+": "+display.Escape(field.value))
 		}
 	}
 	if len(known) > 0 {

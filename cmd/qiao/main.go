@@ -171,7 +171,8 @@ func noArguments(cmd *cobra.Command, args []string) error {
 func positiveFlags(cmd *cobra.Command, names ...string) error {
 	for _, name := range names {
 		flag := cmd.Flags().Lookup(name)
-		if flag.Changed && (flag.Value.String() == "0" || flag.Value.String() == "0s") {
+		isZero := flag.Value.String() == "0" || flag.Value.String() == "0s"
+		if flag.Changed && isZero {
 			return usageError{fmt.Errorf("--%s %s: want more than 0; leave the flag out for the default, %s", name, flag.Value, flag.DefValue)}
 		}
 	}

@@ -31,14 +31,12 @@ which goes into the audit record.`,
 		Example: `  # in the configuration of the assistant
   {"mcpServers": {"qiao": {"command": "qiao", "args": ["mcp", "--server", "10.0.0.5:8091"]}}}`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			err = a.open(cmd.Flags())
-			if err != nil {
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := a.open(cmd.Flags()); err != nil {
 				return err
 			}
-			in := cmd.InOrStdin()
-			out := cmd.OutOrStdout()
-			err = newAssistantServer(a.Client, actions).Run(cmd.Context(), &mcp.IOTransport{Reader: io.NopCloser(in), Writer: unclosed{out}})
+			transport := &mcp.IOTransport{Reader: io.NopCloser(cmd.InOrStdin()), Writer: unclosed{cmd.OutOrStdout()}}
+			err := newAssistantServer(a.Client, actions).Run(cmd.Context(), transport)
 			if errors.Is(err, context.Canceled) {
 				return nil
 			}
@@ -74,23 +72,20 @@ func newAssistantServer(c *operator.Client, actions bool) *mcp.Server {
 	addReadOnlyTool(s, "search_history", "A page of the finished transactions, the latest first, with the causes of rollbacks, and how far back they reach",
 		func(ctx context.Context, q historyQuery) (any, error) { return q.ask(ctx, c) })
 	addReadOnlyTool(s, "show_transaction", "One transaction: its branches, locked rows, errors, who waits for it, and what an operator may do",
-		func(ctx context.Context, q struct {
-			XID string `json:"xid"`
-		}) (any, error) {
-			return c.Transaction(ctx, q.XID)
+		func(ctx context.Context, q showTransactionInput) (any, error) { return c.Transaction(ctx, q.XID) })
+	addReadOnlyTool(s, "list_locks", "A page of the locked rows, each with the transaction that holds it",
+		func(ctx context.Context, q locksAsked) (any, error) {
+			return c.Locks(ctx, operator.LockFilter{Resource: q.Resource, Table: q.Table, Key: q.Key, XID: q.XID, Limit: q.Limit, Cursor: q.Cursor})
 		})
-	addReadOnlyTool(s, "list_locks", "A page of the locked rows, each with the transaction that holds it", func(ctx context.Context, q locksAsked) (any, error) {
-		return c.Locks(ctx, operator.LockFilter{Resource: q.Resource, Table: q.Table, Key: q.Key, XID: q.XID, Limit: q.Limit, Cursor: q.Cursor})
-	})
-	addReadOnlyTool(s, "list_waits", "Which transactions wait for rows of others", func(ctx context.Context, _ nothing) (any, error) { return c.Waits(ctx) })
-	addReadOnlyTool(s, "list_services", "The connected services", func(ctx context.Context, _ nothing) (any, error) { return c.Services(ctx) })
-	addReadOnlyTool(s, "list_settings", "The server's settings, without secrets", func(ctx context.Context, _ nothing) (any, error) { return c.Settings(ctx) })
-	addReadOnlyTool(s, "list_audit", "What people did by hand to transactions, accounts and credentials, the latest first", func(ctx context.Context, q struct {
-		XID    string `json:"xid,omitempty" jsonschema:"only what was done to this transaction"`
-		Cursor string `json:"cursor,omitempty" jsonschema:"next of the page before"`
-	}) (any, error) {
-		return c.Audit(ctx, q.XID, q.Cursor)
-	})
+	addReadOnlyTool(s, "list_waits", "Which transactions wait for rows of others",
+		func(ctx context.Context, _ nothing) (any, error) { return c.Waits(ctx) })
+	addReadOnlyTool(s, "list_services", "The connected services",
+		func(ctx context.Context, _ nothing) (any, error) { return c.Services(ctx) })
+	addReadOnlyTool(s, "list_settings", "The server's settings, without secrets",
+		func(ctx context.Context, _ nothing) (any, error) { return c.Settings(ctx) })
+	addReadOnlyTool(s, "list_audit", "What people did by hand to transactions, accounts and credentials, the latest first",
+		func(ctx context.Context, q listAuditInput) (any, error) { return c.Audit(ctx, q.XID, q.Cursor) })
+
 	if actions {
 		mcp.AddTool(s, &mcp.Tool{
 			Annotations: &mcp.ToolAnnotations{},
@@ -110,7 +105,7 @@ type nothing struct{}
 // addReadOnlyTool registers a tool that is marked as read-only, with the handler for its calls.
 func addReadOnlyTool[In any](s *mcp.Server, name, about string, ask func(context.Context, In) (any, error)) {
 	tool := &mcp.Tool{Name: name, Description: about, Annotations: &mcp.ToolAnnotations{ReadOnlyHint: true}}
-	if _, empty := any(new(In)).(*nothing); empty {
+	if _, takesNoArguments := any(new(In)).(*nothing); takesNoArguments {
 		// The inferred schema would have no "properties" field. MCP allows that, but OpenAI's function calling rejects
 		// it.
 		tool.InputSchema = map[string]any{"type": "object", "properties": map[string]any{}, "additionalProperties": false}
@@ -120,6 +115,17 @@ func addReadOnlyTool[In any](s *mcp.Server, name, about string, ask func(context
 			answer, err := ask(ctx, in)
 			return nil, answer, err
 		})
+}
+
+// showTransactionInput is the input of the show_transaction tool.
+type showTransactionInput struct {
+	XID string `json:"xid"`
+}
+
+// listAuditInput is the input of the list_audit tool.
+type listAuditInput struct {
+	XID    string `json:"xid,omitempty" jsonschema:"only what was done to this transaction"`
+	Cursor string `json:"cursor,omitempty" jsonschema:"next of the page before"`
 }
 
 // transactionsAsked is the input of the list_transactions tool.

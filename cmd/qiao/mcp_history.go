@@ -25,14 +25,20 @@ func (q *historyQuery) ask(ctx context.Context, c *operator.Client) (any, error)
 	f := operator.HistoryFilter{
 		Key: q.Key, Search: q.Search, Service: q.Service, Statuses: q.Statuses, Cause: q.Cause, Limit: q.Limit, Cursor: q.Cursor,
 	}
-	for at, text := range map[*time.Time]string{&f.Since: q.Since, &f.Until: q.Until} {
-		if text == "" {
+	bounds := []struct {
+		text   string
+		parsed *time.Time
+	}{{q.Since, &f.Since}, {q.Until, &f.Until}}
+	for _, bound := range bounds {
+		if bound.text == "" {
 			continue
 		}
-		if err := timeSetter(at)(text); err != nil {
-			return nil, fmt.Errorf("the time %q: %w", text, err)
+		parse := timeSetter(bound.parsed)
+		if err := parse(bound.text); err != nil {
+			return nil, fmt.Errorf("the time %q: %w", bound.text, err)
 		}
 	}
+
 	page, err := c.History(ctx, f)
 	for i := range page.Items {
 		// Drop the timelines, which would fill the model's context window. The show_transaction tool returns them.

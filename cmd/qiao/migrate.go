@@ -46,7 +46,11 @@ vendor directories are not changed.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return f.run(cmd.Context(), append(args, ".")[0], cmd.OutOrStdout(), cmd.ErrOrStderr())
+			dir := "."
+			if len(args) == 1 {
+				dir = args[0]
+			}
+			return f.run(cmd.Context(), dir, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	flags := cmd.Flags()

@@ -97,8 +97,12 @@ func (f *newServiceFlags) run(ctx context.Context, out, progress io.Writer) erro
 			"dir": dir, "files": files, "rpc": f.options.RPC, "mode": f.options.Mode, "tidy": !f.noTidy,
 		})
 	}
+	tidyStep := ""
+	if f.noTidy {
+		tidyStep = "  go mod tidy\n"
+	}
 	_, err = fmt.Fprintf(out, "%s is ready. Next:\n  cd %s\n%s  go test ./...\nIts README.md says what to change.\n",
-		f.options.Name, shellWord(dir), map[bool]string{true: "  go mod tidy\n"}[f.noTidy])
+		f.options.Name, shellWord(dir), tidyStep)
 	return err
 }
 
@@ -122,7 +126,8 @@ func (f *newServiceFlags) chooseVersion(running build.Info) error {
 	}
 	if f.options.Replace == "" {
 		if !running.Requirable() {
-			return usageError{fmt.Errorf("this build of qiao is no released version (%s), so no module can require it, and neither the program nor the working directory is in a checkout of Qiao: "+
+			return usageError{fmt.Errorf("this build of qiao is no released version (%s), so no module can require it, "+
+				"and neither the program nor the working directory is in a checkout of Qiao: "+
 				"give --replace DIR, the directory with its source", running.Version)}
 		}
 		f.options.Version = running.Version
@@ -152,8 +157,10 @@ func findSource() string {
 	}
 	here, _ := os.Getwd()
 	for _, dir := range []string{here, filepath.Dir(program)} {
+		// Walk up the tree. The root directory is its own parent.
 		for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-			if text, err := bounded.Text.ReadFile(filepath.Join(dir, "go.mod")); err == nil && ownModule.Match(text) {
+			text, err := bounded.Text.ReadFile(filepath.Join(dir, "go.mod"))
+			if err == nil && ownModule.Match(text) {
 				return dir
 			}
 		}
@@ -166,7 +173,10 @@ func tidyModule(ctx context.Context, dir string) error {
 	cmd := exec.CommandContext(ctx, "go", "mod", "tidy")
 	cmd.Dir = dir
 	if text, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("the files are in %s, but go mod tidy failed there: %w; it wants Go 1.26, its module proxy, and Qiao's repository or a checkout of it (go mod edit -replace=github.com/qiao-tx/qiao=DIRECTORY): fix the errors below, and run it again\n%s", dir, err, bytes.TrimSpace(text))
+		return fmt.Errorf("the files are in %s, but go mod tidy failed there: %w; "+
+			"it wants Go 1.26, its module proxy, and Qiao's repository or a checkout of it "+
+			"(go mod edit -replace=github.com/qiao-tx/qiao=DIRECTORY): fix the errors below, and run it again\n%s",
+			dir, err, bytes.TrimSpace(text))
 	}
 	return nil
 }

@@ -41,9 +41,8 @@ func apiCommand(a *apiFlags, cmd *cobra.Command, run func(ctx context.Context, o
 	if cmd.Args == nil {
 		cmd.Args = noArguments
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		err = a.open(cmd.Flags())
-		if err != nil {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := a.open(cmd.Flags()); err != nil {
 			return err
 		}
 		return certs.Explain(run(cmd.Context(), cmd.OutOrStdout(), args))
@@ -93,8 +92,9 @@ func listCommand[T any](a *apiFlags, cmd *cobra.Command, limit *int, cursor *str
 	cmd.Flags().IntVar(limit, "limit", 50, "maximum number of results")
 	cmd.Flags().StringVar(cursor, "cursor", "", "continue from this cursor, which the previous page printed")
 	return apiCommand(a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
-		page, err := collect(*limit, *cursor, cmd.ErrOrStderr(), func(most int, from string) (operator.Page[T], error) {
-			*limit, *cursor = most, from
+		page, err := collect(*limit, *cursor, cmd.ErrOrStderr(), func(pageLimit int, pageCursor string) (operator.Page[T], error) {
+			*limit = pageLimit
+			*cursor = pageCursor
 			return ask(ctx)
 		})
 		if err != nil {

@@ -304,9 +304,10 @@ func TestWhatASagaInCodeReports(t *testing.T) {
 
 	r = start("fails twice", func(r *repair, c *saga.Context) (receipt, error) {
 		paid, err := r.step(c, "charge", "refund")
-		if err == nil {
-			paid, err = r.step(c, "charge", "refund")
+		if err != nil {
+			return paid, saga.Halt(err)
 		}
+		paid, err = r.step(c, "charge", "refund")
 		return paid, saga.Halt(err)
 	})
 	d = stopped(r)

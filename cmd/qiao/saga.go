@@ -141,7 +141,9 @@ func validateSaga(name string, in io.Reader) (*sagaReport, error) {
 		return nil, err
 	}
 	if m != nil {
-		r.Machine, r.States, r.Warnings = m.Name, len(m.Order), sagaProblems(m.Warnings)
+		r.Machine = m.Name
+		r.States = len(m.Order)
+		r.Warnings = sagaProblems(m.Warnings)
 	}
 	r.Valid = err == nil
 	return r, nil

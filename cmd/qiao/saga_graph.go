@@ -120,7 +120,8 @@ func drawInstance(ctx context.Context, d *sagaDatabase, id string) (picture []by
 	if err != nil {
 		return nil, err
 	}
-	x, err := machine.Reload(p, machine.Settings{NewID: func(string) string { return sagalog.NewID(time.Now()) }}, log)
+	settings := machine.Settings{NewID: func(string) string { return sagalog.NewID(time.Now()) }}
+	x, err := machine.Reload(p, settings, log)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +148,8 @@ and two that Qiao adds. Existing tables are not changed.`,
 				return err
 			}
 			if print {
-				script, err := sagalog.DDL(map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}[db.driver])
+				dialectByDriver := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}
+				script, err := sagalog.DDL(dialectByDriver[db.driver])
 				if err != nil {
 					return err
 				}

@@ -140,8 +140,10 @@ func readSagaList(ctx context.Context, cfg sagalog.Config, filter sagalog.Filter
 		}
 		list.Sagas = append(list.Sagas, s)
 	}
+
 	// An early signal has no saga yet, so it cannot match a state, a name or a step in doubt.
-	if !filter.UnreadSignals || filter.State != "" || filter.Name != "" || filter.InDoubt {
+	filterNeedsSaga := filter.State != "" || filter.Name != "" || filter.InDoubt
+	if !filter.UnreadSignals || filterNeedsSaga {
 		return list, nil
 	}
 	signals, err := sagalog.EarlySignals(ctx, cfg, "")

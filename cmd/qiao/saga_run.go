@@ -26,10 +26,16 @@ import (
 
 // sagaRunFlags holds the flags of "qiao saga run".
 type sagaRunFlags struct {
-	name, params, key, svg, log string
-	stubs, fails, services      []string
-	asJSON                      bool
-	timeout                     time.Duration
+	name     string
+	params   string // a JSON object
+	key      string
+	svg      string
+	log      string
+	stubs    []string // --stub, each as service.method=JSON
+	fails    []string // --fail, each as service.method=Class or service.method=Class*times
+	services []string // --service, each as name=URL
+	asJSON   bool
+	timeout  time.Duration
 }
 
 func newSagaRunCommand() *cobra.Command {
@@ -125,7 +131,10 @@ func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 // failedSaga returns an error if the saga failed or was compensated, so that the command exits with a failure code. If
 // err is not nil, it returns nil, because the caller already reports err.
 func failedSaga(s *saga.Saga, err error) error {
-	if err != nil || s.Status == machine.Succeeded && s.Compensation == "" {
+	if err != nil {
+		return nil
+	}
+	if s.Status == machine.Succeeded && s.Compensation == "" {
 		return nil
 	}
 	status := string(s.Status)
@@ -208,13 +217,16 @@ func (f *sagaRunFlags) show(out io.Writer, s *saga.Saga) error {
 		}
 		o.States = append(o.States, row)
 	}
+
 	if f.asJSON {
 		text, err := exactjson.Marshal(o)
-		if err == nil {
-			_, err = fmt.Fprintf(out, "%s\n", text)
+		if err != nil {
+			return err
 		}
+		_, err = fmt.Fprintf(out, "%s\n", text)
 		return err
 	}
+
 	var b strings.Builder
 	for i, row := range o.States {
 		service := s.States[i].ServiceName
@@ -239,13 +251,17 @@ func (f *sagaRunFlags) show(out io.Writer, s *saga.Saga) error {
 	return err
 }
 
+// parseJSONObject parses text, the value of the named flag, as a JSON object.
 func jsonObject(flag, text string) (map[string]any, error) {
 	v, err := jsonValue(flag, text)
-	m, ok := v.(map[string]any)
-	if err == nil && !ok {
-		err = usageError{fmt.Errorf("%s %s: want a JSON object, {…}", flag, text)}
+	if err != nil {
+		return nil, err
 	}
-	return m, err
+	m, ok := v.(map[string]any)
+	if !ok {
+		return nil, usageError{fmt.Errorf("%s %s: want a JSON object, {…}", flag, text)}
+	}
+	return m, nil
 }
 
 // parseJSONValue parses text, the value of the named flag, as a single JSON value. Numbers become json.Number.
@@ -339,7 +355,9 @@ func (s *stubServices) Invoke(ctx context.Context, r saga.Request) (any, error) 
 	if v, ok := s.answers[name]; ok {
 		return v, nil
 	}
-	if _, ok := s.remote[r.Service]; ok || strings.HasPrefix(r.Service, "http://") || strings.HasPrefix(r.Service, "https://") {
+	_, hasURL := s.remote[r.Service]
+	nameIsURL := strings.HasPrefix(r.Service, "http://") || strings.HasPrefix(r.Service, "https://")
+	if hasURL || nameIsURL {
 		return s.http.Invoke(ctx, r)
 	}
 	if len(r.Input) == 0 {

@@ -89,20 +89,27 @@ func (c *clusterProcesses) leader() (leads string, others []string) {
 		leads = ""
 		others = nil
 		for name, p := range c.all {
-			var s daemon.Standing
-			if answer, err := http.Get("http://" + p.address + "/cluster"); err == nil {
-				err = json.NewDecoder(answer.Body).Decode(&s)
-				_ = answer.Body.Close()
-				if err == nil && s.Leader == name {
-					leads = name
-					continue
-				}
+			if p.claimsLeadership(name) {
+				leads = name
+			} else {
+				others = append(others, name)
 			}
-			others = append(others, name)
 		}
 		return leads != ""
 	}, serverPatience, 10*time.Millisecond)
 	return leads, others
+}
+
+// claimsLeadership reports whether the server responds, and says that the node with the given name is the leader.
+func (p *serverProcess) claimsLeadership(name string) bool {
+	response, err := http.Get("http://" + p.address + "/cluster")
+	if err != nil {
+		return false
+	}
+	defer response.Body.Close()
+	var s daemon.Standing
+	err = json.NewDecoder(response.Body).Decode(&s)
+	return err == nil && s.Leader == name
 }
 
 // awaitCaughtUp waits until every follower has applied all log entries that the leader has applied.

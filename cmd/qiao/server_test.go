@@ -324,10 +324,15 @@ func TestServerDrains(t *testing.T) {
 		require.Equal(t, protocol.ResultSuccess, c.register(x, protocol.TypeTCC, testAction, "").Code)
 		answered := make(chan error, 1)
 		c.conn.Go(&protocol.GlobalCommit{Global: protocol.Global{XID: x}}, serverPatience, func(m protocol.Message, err error) {
-			if err == nil && m.(*protocol.GlobalCommitResult).Status != protocol.StatusCommitted {
-				err = fmt.Errorf("answered with %+v", m)
+			if err != nil {
+				answered <- err
+				return
 			}
-			answered <- err
+			if m.(*protocol.GlobalCommitResult).Status != protocol.StatusCommitted {
+				answered <- fmt.Errorf("answered with %+v", m)
+				return
+			}
+			answered <- nil
 		})
 		return p, c, answered
 	}

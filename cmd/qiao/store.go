@@ -148,10 +148,12 @@ func (m *storeMove) copyFrom(ctx context.Context, from *storePlace) error {
 	}
 	defer m.close(store)
 	m.from = store
-	if err := m.run(ctx); err != nil || m.dryRun {
+	if err := m.run(ctx); err != nil {
 		return err
 	}
-	m.releaseNodes(store)
+	if !m.dryRun {
+		m.releaseNodes(store)
+	}
 	return nil
 }
 
@@ -226,13 +228,17 @@ func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
 			case now := <-tick.C:
 				s := step()
 				if s.Stage != stage {
-					stage, began = s.Stage, now.Add(-progressPeriod)
+					stage = s.Stage
+					began = now.Add(-progressPeriod) // the stage began at some time since the previous tick
 				}
 				fmt.Fprintln(log, progressLine(s, now.Sub(began)))
 			}
 		}
 	}()
-	return func() { close(done); <-ended }
+	return func() {
+		close(done)
+		<-ended
+	}
 }
 
 // progressLine formats the progress of a stage, with its rate and the estimated remaining time. elapsed is how long the
@@ -248,7 +254,9 @@ func progressLine(s move.Step, took time.Duration) string {
 	rate := float64(s.Done) / took.Seconds()
 	line += fmt.Sprintf(": %d of %d, %.0f/s", s.Done, s.Total, rate)
 	if rate > 0 && s.Done < s.Total {
-		line += fmt.Sprintf(", about %v left", time.Duration(float64(s.Total-s.Done)/rate*float64(time.Second)).Round(time.Second))
+		secondsLeft := float64(s.Total-s.Done) / rate
+		timeLeft := time.Duration(secondsLeft * float64(time.Second))
+		line += fmt.Sprintf(", about %v left", timeLeft.Round(time.Second))
 	}
 	return line
 }

@@ -124,18 +124,19 @@ func isFree(path string) error {
 // directory is damaged, it fails, unless allowDamaged is true: then it backs up the readable part.
 func backupDirectory(ctx context.Context, w io.Writer, dir string, damaged bool) error {
 	found, err := readDirectory(ctx, dir, os.Stderr)
-	if errors.Is(err, replica.ErrDamaged) && damaged {
+	if errors.Is(err, replica.ErrDamaged) {
+		if !damaged {
+			return fmt.Errorf("%w; --damaged backs up what can be read", err)
+		}
 		fmt.Fprintln(os.Stderr, damageOf(found, err).text())
-		err = nil
-	} else if errors.Is(err, replica.ErrDamaged) {
-		return fmt.Errorf("%w; --damaged backs up what can be read", err)
-	}
-	if err == nil {
-		err = move.Unfinished(ctx, found.State) // a backup of an unfinished copy could not be restored
-	}
-	if err != nil {
+	} else if err != nil {
 		return err
 	}
+	// Refuse a directory that holds an unfinished copy, because its backup could not be restored.
+	if err := move.Unfinished(ctx, found.State); err != nil {
+		return err
+	}
+
 	path, err := filepath.Abs(dir)
 	if err != nil {
 		return err
@@ -163,7 +164,8 @@ func (p *readProgress) step() move.Step {
 // readDirectory reads a data directory, and writes progress messages to log.
 func readDirectory(ctx context.Context, dir string, log io.Writer) (*replica.Found, error) {
 	var p readProgress
-	defer reportProgress(log, p.step)()
+	stop := reportProgress(log, p.step)
+	defer stop()
 	return replica.Read(ctx, dir, p.set)
 }
 
@@ -199,7 +201,7 @@ qiao store copy.`,
 			if err != nil {
 				return err
 			}
-			report := restoredReport{args[0], args[1], head, content, time.Since(began).Seconds()}
+			report := restoredReport{File: args[0], Dir: args[1], Head: head, Content: content, Seconds: time.Since(began).Seconds()}
 			if asJSON {
 				return json.NewEncoder(cmd.OutOrStdout()).Encode(report)
 			}
@@ -221,9 +223,13 @@ type restoredReport struct {
 
 func (r *restoredReport) write(out io.Writer) error {
 	_, err := fmt.Fprintf(out, "%s has the transactions of %s as of %s, in %.1f s\n", r.Dir, r.Source, r.At.UTC().Format(time.RFC3339), r.Seconds)
-	if r.Transactions > 0 && err == nil {
-		_, err = fmt.Fprintf(out, "%d transactions were not finished then, and wait for you, with %d locked rows: start the server, and see qiao tx list --stuck\n",
-			r.Transactions, r.Locks)
+	if err != nil {
+		return err
 	}
+	if r.Transactions == 0 {
+		return nil
+	}
+	_, err = fmt.Fprintf(out, "%d transactions were not finished then, and wait for you, with %d locked rows: start the server, and see qiao tx list --stuck\n",
+		r.Transactions, r.Locks)
 	return err
 }

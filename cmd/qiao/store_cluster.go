@@ -55,15 +55,23 @@ func (m *member) accept(logger *slog.Logger) {
 			time.Sleep(acceptPause)
 			continue
 		}
-		m.work.Go(func() {
-			first := [1]byte{}
-			_ = nc.SetReadDeadline(time.Now().Add(nodeTimeout))
-			if _, err := nc.Read(first[:]); err != nil || first[0] != replica.Opening[0] {
-				_ = nc.Close() // an ordinary client, which retries until a server is running
-			} else if err := m.Serve(&peekedConn{Conn: nc, first: first[:]}); err != nil {
-				logger.Warn("refused another node", "error", err)
-			}
-		})
+		m.work.Go(func() { m.serveConn(nc, logger) })
+	}
+}
+
+// serveConn passes a connection from another node to the store, and closes any other connection. It recognizes
+// a node by the first byte that it sends.
+func (m *member) serveConn(nc net.Conn, logger *slog.Logger) {
+	first := [1]byte{}
+	_ = nc.SetReadDeadline(time.Now().Add(nodeTimeout))
+	_, err := nc.Read(first[:])
+	isNode := err == nil && first[0] == replica.Opening[0]
+	if !isNode {
+		_ = nc.Close() // an ordinary client, which retries until a server is running
+		return
+	}
+	if err := m.Serve(&peekedConn{Conn: nc, first: first[:]}); err != nil {
+		logger.Warn("refused another node", "error", err)
 	}
 }
 
@@ -127,10 +135,11 @@ func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
 		case <-m.Failed():
 			return m.Err()
 		case now := <-tick.C:
-			if missing := m.missing(); missing != said || now.Sub(told) >= remindEvery {
-				said = missing
+			message := m.missing()
+			if message != said || now.Sub(told) >= remindEvery {
+				said = message
 				told = now
-				fmt.Fprint(log, missing)
+				fmt.Fprint(log, message)
 			}
 		}
 	}

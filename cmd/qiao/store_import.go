@@ -71,11 +71,14 @@ func newStoreImportCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			o.Namespace, o.Cluster = config.Default().Namespace, config.Default().NamingCluster
+			// The transaction groups are mapped to the destination's cluster. A dry run may have no destination.
+			destination := config.Default()
 			if to.text != "" {
-				o.Namespace = to.cfg.Namespace
-				o.Cluster = to.cfg.NamingCluster
+				destination = to.cfg
 			}
+			o.Namespace = destination.Namespace
+			o.Cluster = destination.NamingCluster
+
 			m := storeMove{source: "java:" + path, to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
 			return m.importFrom(cmd.Context(), dir, o)
 		},
@@ -121,7 +124,8 @@ func printImportReport(log io.Writer, r *javafile.Report) {
 			fmt.Fprintf(log, "left out: %s\n", d)
 		}
 	}
-	for _, n := range []struct {
+
+	warnings := []struct {
 		count int64
 		text  string
 	}{
@@ -130,7 +134,8 @@ func printImportReport(log io.Writer, r *javafile.Report) {
 		{r.Parked, "transactions were decided, but the files do not say how: they wait for an operator, as RollbackFailed, with the reason"},
 		{r.Doubtful, "open transactions with AT branches may have been committed, as Seata before 2.0 records a commit " +
 			"only when it is done. If the coordinator was idle for some seconds before it was stopped, they are open; if not, see --park-doubtful"},
-	} {
+	}
+	for _, n := range warnings {
 		if n.count > 0 {
 			fmt.Fprintf(log, "%d %s\n", n.count, n.text)
 		}

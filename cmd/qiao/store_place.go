@@ -30,8 +30,10 @@ import (
 // server's configuration file or a short form (see storeForms), such as "dir:/var/lib/qiao". parse converts both to a
 // server configuration, from which the store is opened.
 type storePlace struct {
-	// text is the flag's value. The other fields hold the related flags, such as --to-user.
-	text, user, passwordFile, node string
+	// value is the value of --from or --to.
+	text string
+	// user, passwordFile and node hold the related flags, such as --to-user.
+	user, passwordFile, node string
 	// flag is "--from" or "--to", for error messages. The names of the related flags begin with it.
 	flag string
 	cfg  config.Config
@@ -61,20 +63,28 @@ var storeForms = []storeForm{
 func onRedisAt(cfg *config.Config, p *storePlace) error {
 	wrong := errors.New("want redis://host:port/database, such as redis://127.0.0.1:6379/0, with user and password as flags")
 	u, err := url.Parse(p.text)
-	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return wrong // do not quote the URL, which may contain a password
+	// The error does not quote the URL, which may contain a password.
+	if err != nil {
+		return wrong
 	}
+	hasExtraParts := u.User != nil || u.RawQuery != "" || u.Fragment != ""
+	if u.Host == "" || hasExtraParts {
+		return wrong
+	}
+
 	r := &cfg.Redis
 	port := cmp.Or(u.Port(), strconv.Itoa(r.Port))
 	database := cmp.Or(strings.Trim(u.Path, "/"), strconv.Itoa(r.Database))
-	var err1, err2 error
-	r.Port, err1 = strconv.Atoi(port)
-	r.Database, err2 = strconv.Atoi(database)
-	if err1 != nil || err2 != nil {
+	var portErr, databaseErr error
+	r.Port, portErr = strconv.Atoi(port)
+	r.Database, databaseErr = strconv.Atoi(database)
+	if portErr != nil || databaseErr != nil {
 		return wrong
 	}
-	cfg.StoreMode, r.Host = "redis", u.Hostname()
-	r.User, r.PasswordFile = p.user, p.passwordFile
+	cfg.StoreMode = "redis"
+	r.Host = u.Hostname()
+	r.User = p.user
+	r.PasswordFile = p.passwordFile
 	return nil
 }
 
@@ -212,15 +222,24 @@ func (p *storePlace) checkDistinct(other *storePlace) error {
 		}
 		return nil
 	}
-	one, err1 := os.Stat(p.cfg.Data)
-	two, err2 := os.Stat(other.cfg.Data)
-	if p.cfg.Data == other.cfg.Data || err1 == nil && err2 == nil && os.SameFile(one, two) {
+	if isSameDirectory(p.cfg.Data, other.cfg.Data) {
 		return fmt.Errorf("--from and --to have one directory, %s: move the old one aside, and name it as it is called then", p.cfg.Data)
 	}
-	if p.cfg.Cluster.Nodes != "" && other.cfg.Cluster.Nodes != "" && p.cfg.Listen == other.cfg.Listen {
+	bothAreClusters := p.cfg.Cluster.Nodes != "" && other.cfg.Cluster.Nodes != ""
+	if bothAreClusters && p.cfg.Listen == other.cfg.Listen {
 		return fmt.Errorf("the nodes of --from and --to have one address, %s: copy into a directory first, and from there into the other cluster", p.cfg.Listen)
 	}
 	return nil
+}
+
+// isSameDirectory reports whether two paths are equal, or lead to the same existing directory.
+func isSameDirectory(a, b string) bool {
+	if a == b {
+		return true
+	}
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 // openSource opens the source store. Unlike open, it requires the store to exist already.
@@ -229,9 +248,12 @@ func (p *storePlace) openSource(ctx context.Context, log io.Writer) (storage.Mov
 		return nil, fmt.Errorf("there is no store in the directory %s; name the data directory of a server", p.cfg.Data)
 	}
 	if p.embedded() && p.cfg.Cluster.Nodes == "" {
-		if old, err := replica.OpenUnconverted(ctx, p.cfg.Data); err != nil {
+		// A directory in an older format is read as it is, because the copy must not change its source.
+		old, err := replica.OpenUnconverted(ctx, p.cfg.Data)
+		if err != nil {
 			return nil, err
-		} else if old != nil {
+		}
+		if old != nil {
 			return old, nil
 		}
 	}

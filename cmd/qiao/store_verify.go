@@ -95,15 +95,27 @@ func verify(ctx context.Context, path string, log io.Writer) (*verifiedReport, e
 	if err != nil && !errors.Is(err, replica.ErrDamaged) {
 		return nil, err
 	}
-	r := &verifiedReport{Path: path, Whole: err == nil, Format: found.Format, Node: found.Identity.Node, At: found.LastAt, LastEntry: found.Last, Interrupted: found.Torn}
-	if err != nil {
+
+	damaged := err != nil
+	r := &verifiedReport{
+		Path:        path,
+		Whole:       !damaged,
+		Format:      found.Format,
+		Node:        found.Identity.Node,
+		At:          found.LastAt,
+		LastEntry:   found.Last,
+		Interrupted: found.Torn,
+	}
+	if damaged {
 		r.Damage = damageOf(found, err)
-		err = fmt.Errorf("%s: %w", path, errIsDamaged)
 	}
 	if err := r.look(ctx, found.State); err != nil {
 		return nil, err
 	}
-	return r, err
+	if damaged {
+		return r, fmt.Errorf("%s: %w", path, errIsDamaged)
+	}
+	return r, nil
 }
 
 func verifyBackup(ctx context.Context, path string, log io.Writer) (*verifiedReport, error) {
@@ -130,7 +142,8 @@ func (r *verifiedReport) look(ctx context.Context, store *memory.Store) (err err
 // damageOf builds the report for a directory that could be read only in part. err is the error that stopped the read.
 func damageOf(found *replica.Found, err error) *damageReport {
 	d := &damageReport{What: err.Error()}
-	switch last := found.LastAt.UTC().Format(time.RFC3339); {
+	last := found.LastAt.UTC().Format(time.RFC3339)
+	switch {
 	case found.Complete:
 		d.Lost = "no transaction; but no server starts on the directory"
 	case found.Last == 0:

@@ -85,8 +85,12 @@ func forgetToken(dir, token string) error {
 	}
 	for _, file := range kept {
 		path := filepath.Join(dir, file.Name())
-		if text, err := bounded.Text.ReadFile(path); err != nil || strings.TrimSpace(string(text)) != token {
-			continue // unreadable, or a different token
+		text, err := bounded.Text.ReadFile(path)
+		if err != nil {
+			continue // an unreadable file is left alone
+		}
+		if strings.TrimSpace(string(text)) != token {
+			continue
 		}
 		if err := os.Remove(path); err != nil {
 			return err
@@ -102,10 +106,16 @@ type prompter struct {
 	buffer *bufio.Reader
 }
 
+// terminal returns the input as a file, and whether the input is a terminal.
+func (t *prompter) terminal() (*os.File, bool) {
+	f, isFile := t.in.(*os.File)
+	return f, isFile && term.IsTerminal(int(f.Fd()))
+}
+
 // readSecret reads a password. On a terminal, it shows the prompt and reads without echo. Otherwise it reads the next
 // line of input.
 func (t *prompter) secret(what string) (string, error) {
-	if f, is := t.in.(*os.File); is && term.IsTerminal(int(f.Fd())) {
+	if f, isTerminal := t.terminal(); isTerminal {
 		fmt.Fprint(t.out, what+": ")
 		text, err := term.ReadPassword(int(f.Fd()))
 		fmt.Fprintln(t.out)
@@ -127,12 +137,18 @@ func (t *prompter) secret(what string) (string, error) {
 // newSecret reads a new password. On a terminal, it asks twice and checks that both entries match.
 func (t *prompter) newSecret(what string) (string, error) {
 	first, err := t.secret(what)
-	if f, is := t.in.(*os.File); err != nil || !is || !term.IsTerminal(int(f.Fd())) {
+	if err != nil {
 		return first, err
 	}
-	second, err := t.secret(what + " again")
-	if err == nil && first != second {
-		err = usageError{errors.New("the two passwords differ")}
+	if _, isTerminal := t.terminal(); !isTerminal {
+		return first, nil
 	}
-	return first, err
+	second, err := t.secret(what + " again")
+	if err != nil {
+		return first, err
+	}
+	if first != second {
+		return first, usageError{errors.New("the two passwords differ")}
+	}
+	return first, nil
 }

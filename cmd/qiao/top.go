@@ -37,7 +37,9 @@ With --json, or if its output is not a terminal, it prints one view after anothe
 			return usageError{fmt.Errorf("--every %s: want 100ms or more", every)}
 		}
 		v := view{apiFlags: &a, out: out, every: every, once: once}
-		if file, ok := out.(*os.File); ok && !a.asJSON && !once && term.IsTerminal(int(file.Fd())) {
+		file, isFile := out.(*os.File)
+		wantsLiveView := !a.asJSON && !once
+		if isFile && wantsLiveView && term.IsTerminal(int(file.Fd())) {
 			v.terminal = file
 		}
 		return v.run(ctx)
@@ -82,7 +84,9 @@ func (v *view) run(ctx context.Context) error {
 	ticks := time.NewTicker(v.every)
 	defer ticks.Stop()
 	for {
-		if err := v.show(ctx); err != nil && (v.once || v.terminal == nil) {
+		err := v.show(ctx)
+		survivesErrors := v.terminal != nil && !v.once // refresh has displayed the error on the screen
+		if err != nil && !survivesErrors {
 			return err
 		}
 		if v.once {
@@ -102,13 +106,7 @@ func (v *view) run(ctx context.Context) error {
 // refresh queries the server and prints one snapshot. On a terminal, it also displays any error on the screen, and run
 // keeps polling, because the server may come back.
 func (v *view) show(ctx context.Context) error {
-	var s snapshot
-	o, err := v.Overview(ctx)
-	if err == nil {
-		var page operator.Page[operator.Transaction]
-		page, err = v.Transactions(ctx, operator.Filter{Stuck: true, Limit: 20})
-		s = snapshot{Overview: o, Stuck: page.Items}
-	}
+	s, err := v.fetchSnapshot(ctx)
 	if err != nil {
 		if v.terminal != nil && ctx.Err() == nil {
 			fmt.Fprintf(v.out, "%s%s does not answer: %s\n", clearScreen, v.server, visibleLines(err.Error(), "\n"))
@@ -129,11 +127,27 @@ func (v *view) show(ctx context.Context) error {
 	return err
 }
 
+// fetchSnapshot reads the server's overview and the first stuck transactions.
+func (v *view) fetchSnapshot(ctx context.Context) (snapshot, error) {
+	o, err := v.Overview(ctx)
+	if err != nil {
+		return snapshot{}, err
+	}
+	page, err := v.Transactions(ctx, operator.Filter{Stuck: true, Limit: 20})
+	if err != nil {
+		return snapshot{}, err
+	}
+	return snapshot{Overview: o, Stuck: page.Items}, nil
+}
+
 // fitted truncates text to the terminal's width and height, so that it does not scroll.
 func fitted(text string, terminal *os.File) string {
 	columns, height, err := term.GetSize(int(terminal.Fd()))
-	if err != nil || columns < 20 || height < 5 {
+	if err != nil {
 		return text
+	}
+	if columns < 20 || height < 5 {
+		return text // too small to show anything useful
 	}
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	lines = lines[:min(len(lines), height-1)]
@@ -150,9 +164,10 @@ func narrowed(line string, columns int) string {
 	for i, r := range line {
 		switch width.LookupRune(r).Kind() {
 		case width.EastAsianWide, width.EastAsianFullwidth:
+			used += 2
+		default:
 			used++
 		}
-		used++
 		if used > columns {
 			return line[:i]
 		}
@@ -272,8 +287,9 @@ func (v *view) rates(out io.Writer, o *operator.Overview) {
 	fmt.Fprintf(out, "per second\t%.1f\tbegun; %.1f committed, %.1f rolled back, %.1f timed out, %.1f lock conflicts\n",
 		rate(o.Begun, v.last.Begun), rate(o.Committed, v.last.Committed), rate(o.RolledBack, v.last.RolledBack),
 		rate(o.TimedOut, v.last.TimedOut), rate(o.Conflicts, v.last.Conflicts))
-	median, ok := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.5)
-	if slow, _ := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.99); ok {
-		fmt.Fprintf(out, "begin latency\t%s\tp50; %s p99\n", median, slow)
+	p50, ok := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.5)
+	p99, _ := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.99)
+	if ok {
+		fmt.Fprintf(out, "begin latency\t%s\tp50; %s p99\n", p50, p99)
 	}
 }

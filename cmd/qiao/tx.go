@@ -139,7 +139,8 @@ const watchEvery = 300 * time.Millisecond
 func (a *apiFlags) follow(ctx context.Context, out io.Writer, xid string, seen uint64, enough func(*operator.Details) bool) (last operator.Details, err error) {
 	ticks := time.NewTicker(watchEvery)
 	defer ticks.Stop()
-	for told := false; ; {
+	told := false // whether the current outage has been reported
+	for {
 		d, err := a.Transaction(ctx, xid)
 		switch {
 		case isGone(err) && seen != 0:
@@ -192,7 +193,11 @@ actions on that transaction, which may already have finished.`,
 			return nil
 		},
 	}, func(ctx context.Context, out io.Writer, args []string) error {
-		page, err := findAudit(ctx, a.Client, append(args, "")[0], cursor)
+		xidOrKey := ""
+		if len(args) > 0 {
+			xidOrKey = args[0]
+		}
+		page, err := findAudit(ctx, a.Client, xidOrKey, cursor)
 		if err != nil {
 			return err
 		}
@@ -257,8 +262,11 @@ func (t transactionAction) command() *cobra.Command {
 	names := []string{"XID"}
 	example := "  qiao tx " + string(t.kind) + " 10.0.0.5:8091:612345678901"
 	if t.kind == operator.Resolve {
-		use, names, example = use+" BRANCH", append(names, "BRANCH"), example+" 612345678902"
+		use += " BRANCH"
+		names = append(names, "BRANCH")
+		example += " 612345678902"
 	}
+
 	cmd := apiCommand(&a, &cobra.Command{
 		Use: use, Short: t.short, Long: t.long, Args: exactlyArguments(names...),
 		Example: example + " --reason 'incident 42: stock corrected by hand'",
@@ -320,24 +328,29 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 	if after.Phase == operator.Ended || wait <= 0 || action.Kind == operator.Stop {
 		return failedAgain(action.Kind, &after)
 	}
+
 	until := time.Now().Add(wait)
 	last, err := a.follow(ctx, out, xid, after.Revision, func(d *operator.Details) bool {
 		return d.Phase == operator.Waiting || d.Stopped || time.Now().After(until)
 	})
-	if err == nil {
-		err = failedAgain(action.Kind, &last)
+	if err != nil {
+		return err
 	}
-	if err == nil && last.Phase != operator.Ended && !a.asJSON {
+	if err := failedAgain(action.Kind, &last); err != nil {
+		return err
+	}
+	if last.Phase != operator.Ended && !a.asJSON {
 		fmt.Fprintf(os.Stderr, "the transaction has not ended; see qiao tx show %s\n", xid)
 	}
-	return err
+	return nil
 }
 
 // failedAgain returns an error if the action did not help: either a retry has failed, or the transaction waits for an
 // operator again. After a resolve, waiting for an operator does not count as a failure.
 func failedAgain(kind operator.Kind, d *operator.Details) error {
-	parked := d.Phase == operator.Waiting && !d.Stopped
-	if parked && kind != operator.Resolve || kind == operator.Retry && d.Reason != "" && d.Phase != operator.Ended && !inProgress(d) {
+	waitsForOperator := d.Phase == operator.Waiting && !d.Stopped
+	hasFailed := d.Reason != "" && d.Phase != operator.Ended && !inProgress(d)
+	if (waitsForOperator && kind != operator.Resolve) || (hasFailed && kind == operator.Retry) {
 		return fmt.Errorf("the transaction has not ended: it is %s; see qiao tx show %s", d.Status, d.XID)
 	}
 	return nil

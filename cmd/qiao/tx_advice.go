@@ -22,7 +22,8 @@ func printAdvice(out io.Writer, d *operator.Details) {
 		return
 	}
 	fmt.Fprint(out, "\nWhat you can do:\n")
-	if d.Phase != operator.Open && slices.ContainsFunc(d.Parts, func(b operator.Branch) bool { return !b.Connected }) {
+	hasDisconnectedBranch := slices.ContainsFunc(d.Parts, func(b operator.Branch) bool { return !b.Connected })
+	if d.Phase != operator.Open && hasDisconnectedBranch {
 		then := "They get their commit or rollback requests within a second. If a service is already running, `qiao doctor` tells whether " +
 			"the server refuses it. If a database is gone for good, docs/operating.md says how to end its branches."
 		if d.Phase == operator.Waiting {
@@ -44,12 +45,16 @@ func printAdvice(out io.Writer, d *operator.Details) {
 
 // printWork prints the details of the work that an operator must do by hand before resolving a branch.
 func printWork(out io.Writer, w *operator.Work) {
-	for _, line := range [][2]string{
-		{"call", w.Call}, {"idempotency key", w.IdempotencyKey}, {"input", w.Input},
-		{"form of --result", w.Result}, {"statement", w.Statement},
-	} {
-		if line[1] != "" {
-			fmt.Fprintf(out, "      %s\t%s\n", line[0], display.Escape(line[1]))
+	fields := []struct{ label, value string }{
+		{"call", w.Call},
+		{"idempotency key", w.IdempotencyKey},
+		{"input", w.Input},
+		{"form of --result", w.Result},
+		{"statement", w.Statement},
+	}
+	for _, field := range fields {
+		if field.value != "" {
+			fmt.Fprintf(out, "      %s\t%s\n", field.label, display.Escape(field.value))
 		}
 	}
 }

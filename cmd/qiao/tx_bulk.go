@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -82,7 +81,10 @@ type bulkAction struct {
 // addTo adds the filter and confirmation flags to cmd, and makes cmd accept a filter instead of its positional
 // arguments.
 func (b *bulkAction) addTo(cmd *cobra.Command, a *apiFlags) {
-	b.api, b.cmd, b.filterFlags = a, cmd, filterFlags(&b.filter)
+	b.api = a
+	b.cmd = cmd
+	b.filterFlags = filterFlags(&b.filter)
+
 	flags := cmd.Flags()
 	flags.AddFlagSet(b.filterFlags)
 	flags.BoolVar(&b.dryRun, "dry-run", false, "with a filter: list the matching transactions, and change nothing")
@@ -100,11 +102,14 @@ code is 0 only if the action succeeded for all of them.`, operator.MaxBulk)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		var given, empty []string
 		b.filterFlags.VisitAll(func(f *pflag.Flag) {
-			if f.Changed {
-				given = append(given, f.Name)
+			if !f.Changed {
+				return
 			}
-			if f.Changed && (f.Value.String() == f.DefValue || f.Name == "older-than" && b.filter.OlderThan < 0) {
-				empty = append(empty, f.Name) // for example from an unset variable in a script
+			given = append(given, f.Name)
+			// An empty filter may come from an unset variable in a script, for example.
+			isNegativeAge := f.Name == "older-than" && b.filter.OlderThan < 0
+			if f.Value.String() == f.DefValue || isNegativeAge {
+				empty = append(empty, f.Name)
 			}
 		})
 		switch {
@@ -134,10 +139,14 @@ func (b *bulkAction) run(ctx context.Context, out io.Writer, action operator.Act
 	if b.dryRun || len(r.Items) == 0 {
 		return b.api.print(out, r, func(out io.Writer) { r.printPreview(out, action.Kind, len(r.Items)) })
 	}
+
 	r.printPreview(b.cmd.ErrOrStderr(), action.Kind, previewed)
-	if r.Counts[outcomePlanned] > 0 && !b.yes && b.confirm == "" && !b.ask(ctx) {
+	confirmedByFlag := b.yes || b.confirm != ""
+	needsPrompt := r.Counts[outcomePlanned] > 0 && !confirmedByFlag
+	if needsPrompt && !b.ask(ctx) {
 		return fmt.Errorf("nothing was done; to act on exactly these transactions, add --confirm %s", r.Confirm)
 	}
+
 	err = b.each(ctx, r, string(action.Kind), func(ctx context.Context, item *bulkItem) error {
 		return b.apply(ctx, item, action, wait)
 	})
@@ -181,9 +190,11 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 	for _, t := range page.Items {
 		r.Items = append(r.Items, bulkItem{XID: t.XID, Name: t.Name, Key: t.Key, Status: t.Status, Outcome: outcomePlanned})
 	}
-	if err := b.each(ctx, r, "preview", func(ctx context.Context, item *bulkItem) error { return b.plan(ctx, item, kind) }); err != nil {
+	planItem := func(ctx context.Context, item *bulkItem) error { return b.plan(ctx, item, kind) }
+	if err := b.each(ctx, r, "preview", planItem); err != nil {
 		return nil, err
 	}
+
 	sum := sha256.New()
 	for _, item := range r.Items {
 		fmt.Fprintln(sum, item.XID, item.revision, item.Offer.Kind, item.Offer.Branch)
@@ -210,7 +221,7 @@ func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kin
 	case len(offers) == 0:
 		item.Outcome = outcomeSkipped
 		item.Error = string(kind) + " is not offered for it"
-	case len(offers) > 1 || offers[0].Work != nil && offers[0].Work.Result != "":
+	case len(offers) > 1 || needsResult(offers[0]):
 		item.Outcome = outcomeSkipped
 		item.Error = "it needs a command of its own, with a branch or a result"
 	default:
@@ -219,6 +230,11 @@ func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kin
 		item.dirty = d.Differences != nil
 	}
 	return nil
+}
+
+// needsResult reports whether the operator must supply a step's result (--result) to accept the offer.
+func needsResult(offer operator.Offer) bool {
+	return offer.Work != nil && offer.Work.Result != ""
 }
 
 // ask prompts for confirmation and reports whether the user agreed. It returns false if standard input is not a
@@ -247,24 +263,20 @@ func (b *bulkAction) ask(ctx context.Context) bool {
 func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.Action, wait time.Duration) error {
 	action.Branch = item.Offer.Branch
 	action.Revision = item.revision
-	d, err := b.api.Act(ctx, item.XID, action)
-	// Act waits for only one round of phase two, but a rollback needs one round per branch. Poll until phase two ends
-	// or fails.
-	for until := time.Now().Add(wait); err == nil && inProgress(&d) && time.Now().Before(until); {
-		time.Sleep(watchEvery)
-		d, err = b.api.Transaction(ctx, item.XID)
-	}
+	d, err := b.actAndWait(ctx, item.XID, action, wait)
 	switch {
 	case isGone(err) || hasCode(err, operator.CodeConflict):
 		item.Outcome = outcomeSkipped
 		item.Error = "it has moved on"
 	case err != nil:
-		item.Outcome, item.Error = outcomeFailed, err.Error()
+		item.Outcome = outcomeFailed
+		item.Error = err.Error()
 		if !hasCode(err, operator.CodeRefused) && !isUnavailable(err) {
 			return err
 		}
 	case d.Phase == operator.Ended || action.Kind == operator.Stop:
-		item.Outcome, item.Status = outcomeDone, d.Status
+		item.Outcome = outcomeDone
+		item.Status = d.Status
 	default:
 		item.Outcome = outcomeFailed
 		item.Status = d.Status
@@ -273,41 +285,72 @@ func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.
 	return nil
 }
 
+// actAndWait sends the action, and then polls the transaction until phase two ends or fails, for up to wait. Polling is
+// necessary because Act waits for only one round of phase two, but a rollback needs one round per branch.
+func (b *bulkAction) actAndWait(ctx context.Context, xid string, action operator.Action, wait time.Duration) (operator.Details, error) {
+	d, err := b.api.Act(ctx, xid, action)
+	if err != nil {
+		return d, err
+	}
+	deadline := time.Now().Add(wait)
+	for inProgress(&d) && time.Now().Before(deadline) {
+		time.Sleep(watchEvery)
+		d, err = b.api.Transaction(ctx, xid)
+		if err != nil {
+			return d, err
+		}
+	}
+	return d, nil
+}
+
 // inProgress reports whether phase two is running and has not failed since the operator's action.
 func inProgress(d *operator.Details) bool {
-	return (d.Phase == operator.Committing || d.Phase == operator.RollingBack) && (d.Attempts == 0 || d.Reason == "")
+	inPhaseTwo := d.Phase == operator.Committing || d.Phase == operator.RollingBack
+	hasFailed := d.Attempts != 0 && d.Reason != ""
+	return inPhaseTwo && !hasFailed
 }
 
 // forEachPlanned calls do for every planned item, with up to bulkWorkers calls at a time. After the first error, it
 // starts no more calls, but waits for the running calls. It prints progress with the given label, and finally updates
 // r.Counts.
-func (b *bulkAction) each(ctx context.Context, r *bulkReport, what string, do func(context.Context, *bulkItem) error) (err error) {
+func (b *bulkAction) each(ctx context.Context, r *bulkReport, what string, do func(context.Context, *bulkItem) error) error {
 	results := make(chan error)
 	progress := time.NewTicker(time.Second)
 	defer progress.Stop()
-	for next, running := 0, 0; ; {
-		for ; next < len(r.Items) && running < bulkWorkers && err == nil; next++ {
-			if item := &r.Items[next]; item.Outcome == outcomePlanned {
+
+	var firstErr error
+	next := 0    // index of the next item to start
+	running := 0 // number of calls in progress
+	for {
+		canStart := firstErr == nil && next < len(r.Items) && running < bulkWorkers
+		if canStart {
+			item := &r.Items[next]
+			next++
+			if item.Outcome == outcomePlanned {
 				running++
 				go func() { results <- do(ctx, item) }()
 			}
+			continue
 		}
 		if running == 0 {
 			break
 		}
 		select {
-		case result := <-results:
+		case err := <-results:
 			running--
-			err = cmp.Or(err, result)
+			if firstErr == nil {
+				firstErr = err
+			}
 		case <-progress.C:
 			fmt.Fprintf(b.cmd.ErrOrStderr(), "%s: %d of %d\n", what, next-running, len(r.Items))
 		}
 	}
+
 	r.Counts = map[string]int{outcomePlanned: 0, outcomeDone: 0, outcomeFailed: 0, outcomeSkipped: 0}
 	for _, item := range r.Items {
 		r.Counts[item.Outcome]++
 	}
-	return err
+	return firstErr
 }
 
 // printPreview lists up to limit items, followed by the counts, the confirmation code and the consequences of the

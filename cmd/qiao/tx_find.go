@@ -26,44 +26,67 @@ const maxCandidates = 20
 // Only read-only commands use it. Actions require an XID, because a key may refer to a different attempt by the time
 // the action runs.
 func findTransaction(ctx context.Context, c *operator.Client, text string) (operator.Details, error) {
-	var notFound error
-	if _, _, err := xid.Parse(text); err == nil {
+	var notFound error // set if xidOrKey has the form of an XID, but the server does not know that XID
+	if looksLikeXID(text) {
 		details, err := c.Transaction(ctx, text)
 		if !isGone(err) {
 			return details, err
 		}
-		notFound = err // text may still be a key that looks like an XID, such as order:7:4711
+		notFound = err // the text may still be a key that looks like an XID, such as order:7:4711
 	}
+
 	found, err := withKey(ctx, c, text)
-	switch {
-	case err != nil && !isGone(notFound):
+	if err != nil {
+		if notFound != nil {
+			return operator.Details{}, notFound
+		}
 		return operator.Details{}, fmt.Errorf("search for the business key %.300q: %w", text, err)
-	case err != nil:
-		return operator.Details{}, notFound
-	case len(found) == 0:
+	}
+	switch len(found) {
+	case 0:
 		details, err := latestFinished(ctx, c, text)
 		if err != nil && notFound != nil {
-			err = notFound
+			return details, notFound
 		}
 		return details, err
-	case len(found) == 1:
-		// If the response to a begin request is lost, the client repeats the request, and the first transaction stays
-		// open and empty until its timeout. Prefer a later attempt that has finished.
-		if open := &found[0]; open.Branches == 0 {
-			page, _ := searchHistory(ctx, c, operator.HistoryFilter{Key: text, Limit: maxCandidates}, os.Stderr)
-			if started := withoutAbandoned(page.Items); len(started) > 0 && lastBegun(started).Began.After(open.Began) {
-				fmt.Fprintf(os.Stderr, "An earlier transaction with this key is open, and has no branches: %s\n\n", display.Escape(open.XID))
-				return c.Transaction(ctx, lastBegun(started).XID)
-			}
-		}
-		return c.Transaction(ctx, found[0].XID)
+	case 1:
+		return c.Transaction(ctx, chooseAttempt(ctx, c, text, &found[0]))
 	}
+
 	var candidates []string
 	for i := range found {
 		candidates = append(candidates, fmt.Sprintf("%s (%s)", display.Escape(found[i].XID), statusOf(&found[i])))
 	}
 	return operator.Details{}, fmt.Errorf("several transactions have the business key %q; name one by its XID: %s",
 		text, strings.Join(candidates, ", "))
+}
+
+// looksLikeXID reports whether text has the form of an XID.
+func looksLikeXID(text string) bool {
+	_, _, err := xid.Parse(text)
+	return err == nil
+}
+
+// chooseAttempt returns the XID to show for a business key that has exactly one open transaction. Normally this is the
+// XID of the open transaction.
+//
+// If the response to a begin request is lost, the client repeats the request, and the first transaction stays open and
+// empty until its timeout. So if the open transaction has no branches, a later attempt that has finished is preferred.
+func chooseAttempt(ctx context.Context, c *operator.Client, key string, open *operator.Transaction) string {
+	if open.Branches != 0 {
+		return open.XID
+	}
+	page, _ := searchHistory(ctx, c, operator.HistoryFilter{Key: key, Limit: maxCandidates}, os.Stderr)
+	finished := withoutAbandoned(page.Items)
+	if len(finished) == 0 {
+		return open.XID
+	}
+	latest := lastBegun(finished)
+	if !latest.Began.After(open.Began) {
+		return open.XID
+	}
+	fmt.Fprintf(os.Stderr, "An earlier transaction with this key is open, and has no branches: %s\n\n", display.Escape(open.XID))
+	return latest.XID
 }
 
 // electionTime is how long findToShow waits for a new leader, which can give a complete result.
@@ -86,7 +109,12 @@ func findToShow(ctx context.Context, c *operator.Client, text string) (operator.
 	if len(page.Items) == 0 {
 		return details, err
 	}
-	for time.Since(began) < electionTime && sleep.For(ctx, electionTime/20) == nil {
+
+	const retryInterval = electionTime / 20
+	for time.Since(began) < electionTime {
+		if sleep.For(ctx, retryInterval) != nil {
+			break
+		}
 		details, err = findTransaction(ctx, c, text)
 		if !isUnavailable(err) {
 			return details, err
@@ -101,17 +129,22 @@ func findToShow(ctx context.Context, c *operator.Client, text string) (operator.
 // empty.
 func findAudit(ctx context.Context, c *operator.Client, text, cursor string) (operator.Page[operator.Record], error) {
 	page, err := c.Audit(ctx, text, cursor)
-	if err != nil || text == "" || len(page.Items) > 0 {
+	if err != nil {
 		return page, err
 	}
-	found, err := findTransaction(ctx, c, text)
-	if err == nil {
-		return c.Audit(ctx, found.XID, cursor)
-	}
-	if _, _, malformed := xid.Parse(text); malformed == nil {
+	if text == "" || len(page.Items) > 0 {
 		return page, nil
 	}
-	return page, err
+
+	// No record has the text as its XID, so it may be a business key.
+	found, err := findTransaction(ctx, c, text)
+	if err != nil {
+		if looksLikeXID(text) {
+			return page, nil // an XID without audit records is not an error
+		}
+		return page, err
+	}
+	return c.Audit(ctx, found.XID, cursor)
 }
 
 // withKey lists the open transactions with a business key.
@@ -180,13 +213,18 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 	if err != nil {
 		return err
 	}
-	if asked, ok := forHistory(&f); ok {
-		if page, err := searchHistory(ctx, a.Client, asked, notes); err == nil {
+	if historyFilter, ok := forHistory(&f); ok {
+		page, err := searchHistory(ctx, a.Client, historyFilter, notes)
+		switch {
+		case err == nil:
 			all.Finished = &page
-		} else if !isGone(err) { // "not found" means that the server has no history endpoint
+		case isGone(err):
+			// The server has no history endpoint.
+		default:
 			fmt.Fprintf(notes, "finished transactions were not searched: %s\n", display.Escape(err.Error()))
 		}
 	}
+
 	err = a.print(out, all, func(out io.Writer) { printTransactions(out, all.Page) })
 	if all.Finished != nil && !a.asJSON {
 		if f.Key == "" && f.Search == "" {
@@ -204,13 +242,19 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 // outcome, or by key, search text or name without any status. It must also have no condition that applies only to open
 // transactions, such as Stuck.
 func forHistory(f *operator.Filter) (_ operator.HistoryFilter, ok bool) {
-	common := operator.Filter{
+	historyFilter := operator.HistoryFilter{
 		Key: f.Key, Search: f.Search, Name: f.Name, Application: f.Application, Group: f.Group, Statuses: f.Statuses, Limit: f.Limit,
 	}
+	// shared has only the conditions that both filters support. If it differs from f, then f has another condition.
+	shared := operator.Filter{
+		Key: f.Key, Search: f.Search, Name: f.Name, Application: f.Application, Group: f.Group, Statuses: f.Statuses, Limit: f.Limit,
+	}
+	onlySharedConditions := reflect.DeepEqual(f, &shared)
+
 	byOutcome := slices.ContainsFunc(f.Statuses, func(s string) bool {
 		return slices.Contains([]string{"committed", "rollbacked", "timeoutrollbacked"}, strings.ToLower(s))
 	})
-	return operator.HistoryFilter{
-		Key: f.Key, Search: f.Search, Name: f.Name, Application: f.Application, Group: f.Group, Statuses: f.Statuses, Limit: f.Limit,
-	}, reflect.DeepEqual(f, &common) && (byOutcome || len(f.Statuses) == 0 && f.Key+f.Search+f.Name != "")
+	byText := f.Key != "" || f.Search != "" || f.Name != ""
+	byTextWithoutStatus := byText && len(f.Statuses) == 0
+	return historyFilter, onlySharedConditions && (byOutcome || byTextWithoutStatus)
 }

@@ -98,9 +98,11 @@ const timeForms = "an age such as 90m or 7d, a local time such as 2026-01-31 or 
 // timeSetter returns a function that parses a time in one of the timeForms, and stores it in *target.
 func timeSetter(at *time.Time) func(string) error {
 	return func(text string) (err error) {
-		if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
-			*at = time.Now().AddDate(0, 0, -int(days))
-			return nil
+		if number, inDays := strings.CutSuffix(text, "d"); inDays {
+			if days, err := strconv.ParseUint(number, 10, 16); err == nil {
+				*at = time.Now().AddDate(0, 0, -int(days))
+				return nil
+			}
 		}
 		if age, ok := duration.Parse(text); ok && age >= 0 {
 			*at = time.Now().Add(-age)
@@ -144,21 +146,31 @@ func updateCoverage(all *operator.Coverage, latest operator.Coverage) {
 func exportHistory(ctx context.Context, c *operator.Client, f operator.HistoryFilter, out, progress io.Writer) error {
 	buffered := bufio.NewWriter(out)
 	var coverage operator.Coverage
-	for count, reported := 0, time.Now(); ; {
+	count := 0
+	reported := time.Now()
+	incomplete := func(err error) error {
+		return fmt.Errorf("the export is incomplete after %d transactions: %w", count, err)
+	}
+	for {
 		page, err := c.History(ctx, f)
-		if updateCoverage(&coverage, page.Coverage); coverage.Off {
+		updateCoverage(&coverage, page.Coverage)
+		if coverage.Off {
 			return errors.New(describeCoverage(&coverage))
 		}
-		for i := 0; i < len(page.Items) && err == nil; i++ {
-			err = display.JSON(buffered, &page.Items[i])
-		}
-		if err == nil {
-			err = buffered.Flush()
-		}
 		if err != nil {
-			return fmt.Errorf("the export is incomplete after %d transactions: %w", count, err)
+			return incomplete(err)
 		}
-		count = count + len(page.Items)
+
+		for i := range page.Items {
+			if err := display.JSON(buffered, &page.Items[i]); err != nil {
+				return incomplete(err)
+			}
+		}
+		if err := buffered.Flush(); err != nil {
+			return incomplete(err)
+		}
+
+		count += len(page.Items)
 		f.Cursor = page.Next
 		if page.Next == "" {
 			fmt.Fprintf(progress, "exported: %d\n%s\n", count, describeCoverage(&coverage))

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -27,13 +28,15 @@ func printHistory(out io.Writer, page *operator.History, withWarnings bool) {
 			localTime(f.Ended), max(f.Ended.Sub(f.Began), 0), cell(strings.Join(f.Services, ",")), cell(f.Name), cell(f.Key))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
-	i := -1
-	for row := range strings.Lines(table.String()) {
-		if fmt.Fprint(out, row); i >= 0 {
-			printCauses(out, &page.Items[i], withWarnings)
+
+	// The causes are inserted afterwards, because a line without tabs would restart the alignment of the columns.
+	for i, row := range slices.Collect(strings.Lines(table.String())) {
+		fmt.Fprint(out, row)
+		if i > 0 { // row 0 is the header
+			printCauses(out, &page.Items[i-1], withWarnings)
 		}
-		i++
 	}
+
 	if page.Next != "" {
 		fmt.Fprintf(out, "there are more: qiao tx history with the same conditions and --cursor '%s'\n", display.Escape(page.Next))
 	}

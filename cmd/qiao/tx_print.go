@@ -34,7 +34,10 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 			t.Branches, t.Locks, cell(t.Application), cell(t.Name)+keyColumn(t.Key))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
-	for i, row := range strings.Split(strings.TrimSuffix(table.String(), "\n"), "\n") {
+
+	// The reasons are inserted afterwards, because a line without tabs would restart the alignment of the columns.
+	rows := strings.Split(strings.TrimSuffix(table.String(), "\n"), "\n") // row 0 is the header
+	for i, row := range rows {
 		fmt.Fprintln(out, row)
 		if i > 0 && page.Items[i-1].Reason != "" {
 			fmt.Fprintf(out, "    %s\n", headline(page.Items[i-1].Reason))
@@ -184,7 +187,8 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 		fmt.Fprintf(out, "  argument\t%s\n", display.Escape(b.Argument))
 	}
 	if b.Error != "" {
-		when, text := "", visibleLines(b.Error, "\n\t")
+		when := ""
+		text := visibleLines(b.Error, "\n\t")
 		if b.ErrorAt != nil {
 			when = display.Since(*b.ErrorAt) + " ago: "
 		}

@@ -99,7 +99,8 @@ if one of its rows has changed since. If that change is harmless, name its colum
 	flags.BoolVar(&o.Audit, "audit", false, "rebuild the script for the second run from the audit record, if you lost it after the retry")
 	u.addTo(flags)
 	write := func(ctx context.Context) (operator.Repair, error) {
-		if u.dsn == "" && slices.ContainsFunc([]string{"dsn", "driver", "keep", "java-zone"}, flags.Changed) {
+		hasUndoFlag := slices.ContainsFunc([]string{"dsn", "driver", "keep", "java-zone"}, flags.Changed)
+		if u.dsn == "" && hasUndoFlag {
 			return operator.Repair{}, usageError{errors.New("--dsn is missing: say which database has the lost transactions")}
 		}
 		if u.dsn == "" {

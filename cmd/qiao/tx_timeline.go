@@ -18,7 +18,8 @@ func printTimeline(out io.Writer, d *operator.Details) {
 		return
 	}
 	printWarnings(out, t)
-	if fmt.Fprintln(out); len(t.Events) > 0 {
+	fmt.Fprintln(out)
+	if len(t.Events) > 0 {
 		fmt.Fprintln(out, "TIME\tEVENT\tATTEMPTS\tSERVICE\tBRANCH OR STEP")
 	}
 	for i := range t.Events {
@@ -67,5 +68,6 @@ func printEvent(out io.Writer, e *operator.Event) {
 	if what != "" && e.Detail != "" {
 		what += ": "
 	}
-	fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", at, display.Escape(string(e.Kind)), attempts, display.OrDash(e.Service), display.OrDash(strings.TrimSpace(what+e.Detail)))
+	description := strings.TrimSpace(what + e.Detail)
+	fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", at, display.Escape(string(e.Kind)), attempts, display.OrDash(e.Service), display.OrDash(description))
 }

@@ -43,14 +43,23 @@ func (u *undoFlags) addTo(flags *pflag.FlagSet) {
 func (u *undoFlags) config(flags *pflag.FlagSet) (cfg datasource.Config, err error) {
 	forOpen := filterFlags(new(operator.Filter))
 	flags.Visit(func(f *pflag.Flag) {
-		if f.Name == "audit" || f.Name != "xid" && forOpen.Lookup(f.Name) != nil {
+		isServerFilter := f.Name != "xid" && forOpen.Lookup(f.Name) != nil
+		if f.Name == "audit" || isServerFilter {
 			err = usageError{fmt.Errorf("--%s is for the transactions that the server knows: with --dsn, choose by --xid", f.Name)}
 		}
 	})
-	u.driver = cmp.Or(u.driver, defaultDriver(u.dsn))
-	if err := cmp.Or(err, checkDatabase(u.driver, u.dsn), existingFile(u.driver, u.dsn)); err != nil {
+	if err != nil {
 		return cfg, err
 	}
+
+	u.driver = cmp.Or(u.driver, defaultDriver(u.dsn))
+	if err := checkDatabase(u.driver, u.dsn); err != nil {
+		return cfg, err
+	}
+	if err := existingFile(u.driver, u.dsn); err != nil {
+		return cfg, err
+	}
+
 	cfg = datasource.Config{Driver: u.driver, DSN: u.dsn, Log: slog.New(slog.DiscardHandler)}
 	cfg.JavaZone, err = time.LoadLocation(u.javaZone)
 	if err != nil {
@@ -73,7 +82,9 @@ func (c *resourceCatcher) RegisterResource(_ context.Context, r rm.Resource) err
 }
 
 // undoScript generates the SQL that undoes the lost transactions whose XIDs begin with prefix.
-func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg datasource.Config, prefix string, o operator.RepairOptions, progress io.Writer) (operator.Repair, error) {
+func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg datasource.Config, prefix string,
+	o operator.RepairOptions, progress io.Writer,
+) (operator.Repair, error) {
 	var caught resourceCatcher
 	db, err := datasource.Open(ctx, &caught, cfg)
 	if err != nil {

@@ -136,9 +136,10 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 	}
 	if f.print {
 		script, err := f.script(f.driver)
-		if err == nil {
-			_, err = io.WriteString(out, script)
+		if err != nil {
+			return err
 		}
+		_, err = io.WriteString(out, script)
 		return err
 	}
 

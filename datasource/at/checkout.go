@@ -78,8 +78,10 @@ func (c *innerConn) Unpark(ctx context.Context, xid string) error {
 	if err != nil {
 		return err
 	}
+	// Do not reuse the session if its state belongs to another connection, or if it fails to reset.
 	if p != nil && (p.owner != nil || p.reset(ctx) != nil) {
-		_, p = p.close(), nil
+		_ = p.close()
+		p = nil
 	}
 	if p == nil {
 		p, err = c.dial(ctx)
@@ -123,7 +125,8 @@ func (c *innerConn) swap(next *physical) (old *physical) {
 		s.inner = nil
 	}
 	clear(c.bound)
-	old, c.physical = c.physical, next
+	old = c.physical
+	c.physical = next
 	return old
 }
 
@@ -139,10 +142,11 @@ func (c *innerConn) Park() bool { return c.Replaceable() && c.detach() }
 // application may hold c as a sql.Conn and keep using it.
 func (c *innerConn) Discard(ctx context.Context) bool {
 	p, err := c.dial(ctx)
-	if err == nil {
-		_ = c.swap(p).close()
+	if err != nil {
+		return false
 	}
-	return err == nil
+	_ = c.swap(p).close()
+	return true
 }
 
 // revive replaces a connection that was already dead when it left the pool. It reports whether the caller should repeat
@@ -151,7 +155,10 @@ func (c *innerConn) Discard(ctx context.Context) bool {
 // database/sql does this itself for BeginTx and for autocommit statements. But AT defers BEGIN until the first
 // statement, and database/sql does not retry a statement inside of a transaction.
 func (c *conn) revive(ctx context.Context, err error, earlierStatements int) bool {
-	return earlierStatements == 0 && errors.Is(err, driver.ErrBadConn) && c.exec.BeginAgain(func() bool { return c.inner.Discard(ctx) })
+	if earlierStatements != 0 || !errors.Is(err, driver.ErrBadConn) {
+		return false
+	}
+	return c.exec.BeginAgain(func() bool { return c.inner.Discard(ctx) })
 }
 
 // Close closes the database/sql connection. If c still has a physical connection, that is closed rather than returned

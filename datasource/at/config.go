@@ -127,13 +127,17 @@ func (c Config) check(d dialect.Dialect) error {
 func (c Config) withDefaults() Config {
 	c.UndoCompressor = cmp.Or(c.UndoCompressor, DefaultUndoCompressor)
 	c.UndoThreshold = cmp.Or(c.UndoThreshold, DefaultUndoThreshold)
-	for value, fallback := range map[*time.Duration]time.Duration{
-		&c.LockWait: DefaultLockWait, &c.HoldWait: DefaultHoldWait, &c.LockPoll: DefaultLockPoll,
-		&c.BusyWait: DefaultBusyWait,
-	} {
-		if *value <= 0 {
-			*value = fallback
-		}
+	if c.LockWait <= 0 {
+		c.LockWait = DefaultLockWait
+	}
+	if c.HoldWait <= 0 {
+		c.HoldWait = DefaultHoldWait
+	}
+	if c.LockPoll <= 0 {
+		c.LockPoll = DefaultLockPoll
+	}
+	if c.BusyWait <= 0 {
+		c.BusyWait = DefaultBusyWait
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)

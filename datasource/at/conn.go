@@ -52,7 +52,10 @@ func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {
 		return exec.Scope{}, err
 	}
 	c.inner.statements++
-	c.inner.stateful = c.inner.stateful || c.inner.res.conns != nil && c.exec.LeavesState(query)
+	hasMaxConns := c.inner.res.conns != nil
+	if hasMaxConns && !c.inner.stateful {
+		c.inner.stateful = c.exec.LeavesState(query)
+	}
 	return c.exec.Enter(ctx, query)
 }
 
@@ -101,9 +104,11 @@ func summaryOf(result exec.Result, err error) (driver.Result, error) {
 
 // rowsOf converts the executor's result to driver.Rows, whether its rows are streamed or buffered.
 func (c *conn) rowsOf(result exec.Result, err error) (driver.Rows, error) {
-	switch stream, _ := result.Stream.(driver.Rows); {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+	stream, _ := result.Stream.(driver.Rows)
+	switch {
 	case stream != nil && result.OnError != nil:
 		return wrap.Watched(stream, result.OnError), nil
 	case stream != nil:
@@ -140,7 +145,8 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 	if err := s.bind(ctx); err != nil {
 		return nil, err
 	}
-	s.first, s.inputs = s.inner, s.inner.NumInput()
+	s.first = s.inner
+	s.inputs = s.inner.NumInput()
 	return wrap.StmtAlike(s, s.inner), nil
 }
 
@@ -180,8 +186,14 @@ func (c *conn) ResetSession(ctx context.Context) error {
 // IsValid implements driver.Validator. database/sql calls it before the connection returns to the pool, so this is
 // where a checkout ends.
 func (c *conn) IsValid() bool {
-	v, ok := c.inner.conn.(driver.Validator)
-	if !c.exec.Release() || ok && !v.IsValid() || !c.exec.Idle() {
+	validator, hasValidator := c.inner.conn.(driver.Validator)
+	if !c.exec.Release() {
+		return false
+	}
+	if hasValidator && !validator.IsValid() {
+		return false
+	}
+	if !c.exec.Idle() {
 		return false
 	}
 	c.inner.statements = 0
@@ -204,7 +216,8 @@ func (c *conn) converter() driver.Conn {
 // convert converts an argument with the first of converters that implements driver.NamedValueChecker, as database/sql
 // would.
 func (c *conn) convert(v *driver.NamedValue, converters ...any) error {
-	if xid, bound := c.exec.BoundXID(); wrap.BindXID(v, bound, xid) {
+	xid, bound := c.exec.BoundXID()
+	if wrap.BindXID(v, bound, xid) {
 		return nil
 	}
 	for _, converter := range converters {

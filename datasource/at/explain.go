@@ -28,12 +28,13 @@ type Explanation = exec.Explanation
 // connector if that can be closed.
 func Explain(ctx context.Context, inner driver.Connector, cfg Config, query string, args ...any) (e Explanation, err error) {
 	d, err := newDialect(cfg.Dialect, cfg.MySQL)
-	if err == nil {
-		err = d.Tables().DeclareCounters(cfg.Counters)
-	}
 	if err != nil {
 		return e, err
 	}
+	if err := d.Tables().DeclareCounters(cfg.Counters); err != nil {
+		return e, err
+	}
+
 	cfg.ResourceID = "explain"
 	r := resourceOf(inner, d, cfg)
 	defer func() { err = errors.Join(err, r.close(), wrap.CloseConnector(inner)) }()

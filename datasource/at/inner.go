@@ -105,11 +105,15 @@ func (c *innerConn) Exec(ctx context.Context, query string, args ...any) (int64,
 // cmd.Fetch says.
 func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Result, err error) {
 	var args []driver.NamedValue
-	if !cmd.Rebuilt {
+	if cmd.Rebuilt {
+		args, err = wrap.Bind(c.conn, cmd.Args)
+		if err != nil {
+			return result, err
+		}
+	} else {
 		args = namedValues(cmd.Args) // database/sql has already converted them
-	} else if args, err = wrap.Bind(c.conn, cmd.Args); err != nil {
-		return result, err
 	}
+
 	if cmd.Fetch == exec.Discard {
 		result.Summary, err = c.exec(ctx, cmd.SQL, args)
 		return result, err
@@ -118,15 +122,19 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 	if err != nil || cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, err
 	}
+
 	if cmd.MaxRows > 0 {
-		rows = &boundedRows{&wrap.OwnedRows{Rows: rows}, cmd.MaxRows}
+		rows = &boundedRows{OwnedRows: &wrap.OwnedRows{Rows: rows}, left: cmd.MaxRows}
 	}
 	var buffered bufferedRows
 	buffered.KeptRows, result.Extra, err = wrap.Keep(rows, cmd.Extra)
-	if err == nil && len(buffered.Columns())+cmd.Extra > 0 {
+	if err != nil {
+		return result, err
+	}
+	if len(buffered.Columns())+cmd.Extra > 0 {
 		result.Rows = buffered
 	}
-	return result, err
+	return result, nil
 }
 
 // queryForApplication runs a query whose rows go to the application. AT may have rewritten the query. If the
@@ -137,7 +145,8 @@ func (c *innerConn) queryForApplication(ctx context.Context, query string, args 
 		// Do not cache a prepared statement here: behind a connection pooler, a later transaction would not find it.
 		args = inBinary(args)
 	}
-	return c.query(ctx, query, args, c.prefersPrepared || replacesPrepared && c.textRounds)
+	prepare := c.prefersPrepared || (replacesPrepared && c.textRounds)
+	return c.query(ctx, query, args, prepare)
 }
 
 // boundedRows returns exec.ErrTooManyRows if a result has more rows than allowed. remaining is the number of rows still
@@ -176,7 +185,8 @@ func (c *innerConn) exec(ctx context.Context, query string, args []driver.NamedV
 		return c.running.exec(ctx, args)
 	}
 	if !c.prefersPrepared || !c.isSingleChange(query) {
-		if result, err := wrap.ExecText(ctx, c.conn, query, c.withMode(args)); !errors.Is(err, driver.ErrSkip) {
+		result, err := wrap.ExecText(ctx, c.conn, query, c.withMode(args))
+		if !errors.Is(err, driver.ErrSkip) {
 			return result, err
 		}
 	}
@@ -196,7 +206,8 @@ func (c *innerConn) query(ctx context.Context, query string, args []driver.Named
 		return c.running.rows(ctx, args)
 	}
 	if !prepare || !pipeline.IsSingle(query) {
-		if rows, err := wrap.QueryText(ctx, c.conn, query, c.withMode(args)); !errors.Is(err, driver.ErrSkip) {
+		rows, err := wrap.QueryText(ctx, c.conn, query, c.withMode(args))
+		if !errors.Is(err, driver.ErrSkip) {
 			return rows, err
 		}
 	}

@@ -225,10 +225,12 @@ func TestValuesThatMySQLConverts(t *testing.T) {
 					for j, v := range slices.Concat(columns[declared], others) {
 						ctx, x := e.global()
 						_, err := e.db.ExecContext(ctx, "INSERT INTO "+table+" VALUES (?)", v)
-						if err == nil {
+						listedForOtherColumn := j >= len(columns[declared])
+						switch {
+						case err == nil:
 							_, err = e.connector.Resource().Rollback(ctx, e.tc.branchesOf(x)[0])
-						} else if j >= len(columns[declared]) {
-							err = nil
+						case listedForOtherColumn:
+							err = nil // This value may be refused.
 						}
 						if left := e.sorted(table); err != nil || len(left) > 0 {
 							t.Errorf("%s, %T %#[2]v: %q left: %v", declared, v, left, err)

@@ -159,7 +159,8 @@ func (p *connPool) put(c *physical) {
 	defer p.mu.Unlock()
 	if c != nil && c.retired() {
 		p.mu.Unlock()
-		_, c = c.close(), nil
+		_ = c.close()
+		c = nil
 		p.mu.Lock()
 	}
 	for _, queue := range []*[]chan *physical{&p.urgent, &p.others} {
@@ -177,13 +178,20 @@ func (p *connPool) put(c *physical) {
 
 // retired reports whether p must be closed, because database/sql has closed its opener or its owner.
 func (p *physical) retired() bool {
-	return p.opener.closed.Load() || p.owner != nil && p.owner.closed.Load()
+	if p.opener.closed.Load() {
+		return true
+	}
+	return p.owner != nil && p.owner.closed.Load()
 }
 
 // closeRetired closes the idle connections that are retired. Retired connections that are in use are closed later, by
 // put.
 func (p *connPool) closeRetired() {
-	for c := p.take((*physical).retired); c != nil; c = p.take((*physical).retired) {
-		p.put(c)
+	for {
+		c := p.take((*physical).retired)
+		if c == nil {
+			return
+		}
+		p.put(c) // put closes a retired connection.
 	}
 }

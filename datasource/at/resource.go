@@ -83,7 +83,10 @@ func newResource(inner driver.Connector, given Config) (*Resource, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(given.check(d), d.Tables().DeclareCounters(given.Counters)); err != nil {
+	if err := given.check(d); err != nil {
+		return nil, err
+	}
+	if err := d.Tables().DeclareCounters(given.Counters); err != nil {
 		return nil, err
 	}
 	return resourceOf(inner, d, given), nil
@@ -96,15 +99,29 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
 	presetReads := safeguards.Has(preset.LockedReads|preset.CommittedReads) && cfg.Isolation == LockWrites
 	budget := connbudget.Join(d.ID(), cfg.ResourceID)
+
 	source := &exec.Source{Config: exec.Config{
-		Dialect: d, Coordinator: cfg.Coordinator, Log: cfg.Log, GlobalLocks: cfg.GlobalLocks, Watch: new(poolwatch.Watch),
-		Optional:   capability.Of(cfg.Coordinator),
-		Warnings:   cmp.Or(given.Log, slog.Default()),
-		EmptyLocks: image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
-		LockWait:   cfg.LockWait, HoldWait: cfg.HoldWait, LockPoll: cfg.LockPoll, QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
-		BareDeadlockErrors: cfg.BareDeadlockErrors, LockReads: cfg.Isolation == LockReads || presetReads,
-		PresetReads: presetReads, DecidedAnswers: safeguards.Has(preset.DecidedAnswers),
-		CommittedReads: safeguards.Has(preset.CommittedReads),
+		Dialect:     d,
+		Coordinator: cfg.Coordinator,
+		Log:         cfg.Log,
+		GlobalLocks: cfg.GlobalLocks,
+		Watch:       new(poolwatch.Watch),
+		Optional:    capability.Of(cfg.Coordinator),
+		Warnings:    cmp.Or(given.Log, slog.Default()),
+		EmptyLocks:  image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
+
+		LockWait: cfg.LockWait,
+		HoldWait: cfg.HoldWait,
+		LockPoll: cfg.LockPoll,
+		// HoldWait replaces LockWait here only if the user has set it.
+		QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
+
+		BareDeadlockErrors: cfg.BareDeadlockErrors,
+		LockReads:          cfg.Isolation == LockReads || presetReads,
+		PresetReads:        presetReads,
+		DecidedAnswers:     safeguards.Has(preset.DecidedAnswers),
+		CommittedReads:     safeguards.Has(preset.CommittedReads),
+
 		// Side connections are not Synced, so they do not wait for the commits of other cluster nodes. A migration that
 		// those nodes have committed may itself be waiting for the transaction that uses the side connection.
 		Side: sidepool.New(inner, d, sidepool.Options{Budget: budget, Purpose: connbudget.ForStatements, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll}),
@@ -112,9 +129,18 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 	if c, ok := inner.(interface{ CountsFound() bool }); ok {
 		source.DSNCountsFound = c.CountsFound
 	}
+
 	pool := sidepool.New(inner, d, sidepool.Options{Budget: budget, Synced: true, Displaces: source.Side, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll})
 	spares := sidepool.New(inner, d, sidepool.Options{Budget: budget, Purpose: connbudget.ForStatements, AsApplication: true})
-	return &Resource{cfg: cfg, source: source, connector: inner, budget: budget, pool: pool, spares: spares, server: new(failover.Watcher)}
+	return &Resource{
+		cfg:       cfg,
+		source:    source,
+		connector: inner,
+		budget:    budget,
+		pool:      pool,
+		spares:    spares,
+		server:    new(failover.Watcher),
+	}
 }
 
 // open checks that the database can take part, and registers it.
@@ -147,16 +173,19 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 		adapter.ShareSource(s)
 	}
 	if cfg.MaxConns > 0 {
-		s.Watch.MaxConns, r.conns = cfg.MaxConns, &connPool{limit: cfg.MaxConns}
+		s.Watch.MaxConns = cfg.MaxConns
+		r.conns = &connPool{limit: cfg.MaxConns}
 		r.sample, err = r.budget.Displacing(r.connector).Connect(ctx)
 		if err != nil {
 			return err
 		}
 		_ = r.sample.Close()
 	}
+
+	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
 	s.UndoLog, err = undolog.Open(ctx, r.pool, s.Dialect, undolog.Options{
 		Zone: cfg.JavaZone, JavaPackage: cfg.JavaPackage, Compressor: cfg.UndoCompressor, Threshold: cfg.UndoThreshold,
-		KeepRecords: (capability.Safeguards(cfg.Coordinator) &^ cfg.Without).Has(preset.KeptUndoRecords),
+		KeepRecords: safeguards.Has(preset.KeptUndoRecords),
 		Warnings:    s.Warnings.With("resource", protocol.HideCredentials(r.ID())),
 	})
 	if err != nil {
@@ -186,7 +215,8 @@ func (r *Resource) probe(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.source.ResourceID, r.origin.Fingerprint = id, r.source.Dialect.Fingerprint(ctx, probes)
+		r.source.ResourceID = id
+		r.origin.Fingerprint = r.source.Dialect.Fingerprint(ctx, probes)
 		if err := probes.Err(); err != nil {
 			return err
 		}
@@ -212,19 +242,16 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 			"coordinator", fmt.Sprintf("%T", r.cfg.Coordinator), "missing", strings.Join(missing, ","), "remedy", capability.Remedy)
 	}
 	_ = r.pool.Do(ctx, func(s *sidepool.Session) error {
-		for _, name := range strings.FieldsFunc(r.cfg.Counters, func(c rune) bool { return c == ',' || unicode.IsSpace(c) }) {
+		isSeparator := func(c rune) bool { return c == ',' || unicode.IsSpace(c) }
+		for _, name := range strings.FieldsFunc(r.cfg.Counters, isSeparator) {
 			if strings.EqualFold(name, "up") {
-				continue
+				continue // a direction, not a column
 			}
-			parts := strings.Split(".."+name, ".") // name is [schema.]table.column; the dots pad a missing schema
-			table, err := r.source.Dialect.Tables().Lookup(ctx, s, "", parts[len(parts)-3], parts[len(parts)-2])
-			if err == nil && table.Unshared != "" {
-				err = errors.New(table.Unshared)
-			}
-			if err != nil {
+			if err := r.checkCounter(ctx, s, name); err != nil {
 				log.Warn("debits of a counter may take ordinary locks; check Config.Counters", "counter", name, "err", err)
 			}
 		}
+
 		spots, err := r.source.Dialect.Tables().BlindSpots(ctx, s)
 		hidden, unread := meta.HiddenWrites(ctx, s, r.source.Dialect.ID())
 		for _, write := range hidden {
@@ -235,6 +262,21 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 		}
 		return errors.Join(err, unread)
 	})
+}
+
+// checkCounter returns an error if the debits of a counter may be unable to share their rows. name has the form
+// [schema.]table.column.
+func (r *Resource) checkCounter(ctx context.Context, s *sidepool.Session, name string) error {
+	parts := strings.Split(".."+name, ".") // The dots pad a missing schema.
+	schemaName, tableName := parts[len(parts)-3], parts[len(parts)-2]
+	table, err := r.source.Dialect.Tables().Lookup(ctx, s, "", schemaName, tableName)
+	if err != nil {
+		return err
+	}
+	if table.Unshared != "" {
+		return errors.New(table.Unshared)
+	}
+	return nil
 }
 
 // connect creates a connection for database/sql. Under MaxConns, the physical connection is not checked out until its
@@ -256,7 +298,7 @@ func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 			return nil, err
 		}
 	}
-	return &conn{inner, r.source.NewConn(inner)}, nil
+	return &conn{inner: inner, exec: r.source.NewConn(inner)}, nil
 }
 
 func (r *Resource) close() error {

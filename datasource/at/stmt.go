@@ -51,7 +51,9 @@ func (s *stmt) bind(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	s.inner, s.epoch, c.bound[s] = inner, c.epoch, struct{}{}
+	s.inner = inner
+	s.epoch = c.epoch
+	c.bound[s] = struct{}{}
 	return nil
 }
 

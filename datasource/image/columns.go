@@ -16,7 +16,8 @@ func Columns(t *schema.Table) []schema.Column { return slices.Clone(SharedColumn
 // modify the result.
 func SharedColumns(t *schema.Table) []schema.Column {
 	leftOut := func(c schema.Column) bool {
-		return (c.Opaque || c.Generated && !decidesUnique(t, c.Name)) && !t.IsKey(c.Name)
+		unwanted := c.Opaque || (c.Generated && !decidesUnique(t, c.Name))
+		return unwanted && !t.IsKey(c.Name)
 	}
 	if !slices.ContainsFunc(t.Columns, leftOut) {
 		return slices.Clip(t.Columns)
@@ -34,18 +35,29 @@ func Written(t *schema.Table, img Image) Image {
 //
 // If t has a new column that could be one of the missing columns under a new name, Kept removes nothing.
 func Kept(t *schema.Table, all Image, images ...*Image) {
+	if len(all.Rows) == 0 {
+		return
+	}
+	recorded := all.Rows[0]
+
+	// lost reports whether f is a non-key column that t no longer has.
 	lost := func(f Field) bool {
 		_, known := t.Column(f.Name)
 		return !known && !f.Key
 	}
-	if len(all.Rows) == 0 || slices.ContainsFunc(Columns(t), func(c schema.Column) bool {
-		_, known := all.Rows[0].Field(c.Name)
-		return !known && !c.Generated && slices.ContainsFunc(all.Rows[0], func(f Field) bool {
+	// mayBeRenamed reports whether c is a new column that could be a lost column under a new name.
+	mayBeRenamed := func(c schema.Column) bool {
+		if _, known := recorded.Field(c.Name); known || c.Generated {
+			return false
+		}
+		return slices.ContainsFunc(recorded, func(f Field) bool {
 			return lost(f) && (f.Type == c.JDBCType || !otherForJava(c))
 		})
-	}) {
+	}
+	if slices.ContainsFunc(Columns(t), mayBeRenamed) {
 		return
 	}
+
 	for _, img := range images {
 		*img = img.without(lost)
 	}
@@ -60,13 +72,15 @@ func Compared(t *schema.Table, before, after Image) Image {
 	if len(t.PrimaryKey) == 0 { // Without a key, all values are needed to identify the row, and Java never reads the record.
 		return after
 	}
-	return after.withoutColumns(t, func(c *schema.Column) bool { return otherForJava(*c) }, func(f Field) bool {
+	javaDiffers := func(c *schema.Column) bool { return otherForJava(*c) }
+	unchangedNonKey := func(f Field) bool {
 		changed := false
 		if len(before.Rows) > 0 {
 			_, changed = before.Rows[0].Field(f.Name)
 		}
 		return !f.Key && !changed
-	})
+	}
+	return after.withoutColumns(t, javaDiffers, unchangedNonKey)
 }
 
 // Unstamped returns img without the columns that a trigger sets to the current time on each update. Such columns cannot

@@ -44,7 +44,7 @@ func DiffAsJava(t *schema.Table, expected, found Image) (*Difference, error) {
 // equalIn reports whether two values of column c are equal. A YEAR value may be given as a number or as a date.
 func equalIn(c schema.Column, a, b any) bool {
 	if baseType(c.DatabaseType) == "year" {
-		a, b = yearValue(a), yearValue(b)
+		return Equal(yearValue(a), yearValue(b))
 	}
 	return Equal(a, b)
 }
@@ -124,7 +124,8 @@ func Changed(t *schema.Table, before, after Image) (n int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if now, ok := byKey[identity(key)]; !ok || differingField(t, row, now, equalIn) >= 0 {
+		now, ok := byKey[identity(key)]
+		if !ok || differingField(t, row, now, equalIn) >= 0 {
 			n++
 		}
 	}
@@ -136,10 +137,14 @@ func Changed(t *schema.Table, before, after Image) (n int, err error) {
 func differingField(t *schema.Table, want, got Row, equal equality) int {
 	for i, w := range want {
 		g, ok := got.at(i, w.Name)
-		if ok && Equal(w.Value, g.Value) && !respelled(w.Value, g.Value) {
-			continue
+		if !ok {
+			return i
 		}
-		if c, _ := t.Column(w.Name); !ok || !equal(c, w.Value, g.Value) {
+		if Equal(w.Value, g.Value) && !respelled(w.Value, g.Value) {
+			continue // the usual case, which needs no lookup of the column
+		}
+		c, _ := t.Column(w.Name)
+		if !equal(c, w.Value, g.Value) {
 			return i
 		}
 	}

@@ -80,7 +80,8 @@ func javaFloat(f float64, bits int) string {
 	case math.IsInf(f, -1):
 		return "-Infinity"
 	}
-	if a := math.Abs(f); a == 0 || a >= 1e-3 && a < 1e7 {
+	magnitude := math.Abs(f)
+	if magnitude == 0 || (magnitude >= 1e-3 && magnitude < 1e7) {
 		text := strconv.FormatFloat(f, 'f', -1, bits)
 		if !strings.Contains(text, ".") {
 			text += ".0"
@@ -100,12 +101,14 @@ func javaFloat(f float64, bits int) string {
 func javaDecimal(s string) string {
 	sign := ""
 	if strings.HasPrefix(s, "-") {
-		sign, s = "-", s[1:]
+		sign = "-"
+		s = s[1:]
 	}
 	whole, fraction, _ := strings.Cut(s, ".")
 	digits := strings.TrimLeft(whole+fraction, "0")
 	if digits == "" {
-		digits, sign = "0", ""
+		digits = "0"
+		sign = "" // Zero has no sign.
 	}
 	scale := len(fraction)
 	adjusted := len(digits) - 1 - scale // the exponent in scientific notation

@@ -102,7 +102,8 @@ func (l *Locks) addKey(table, key string) {
 	// After a semicolon, a coordinator reads the rest of the key as further groups of the form "table:keys".
 	for group := range strings.SplitSeq(rest, ";") {
 		if name, keys, found := strings.Cut(group, ":"); found {
-			table, group = name, keys
+			table = name
+			group = keys
 		}
 		if piece := longestPiece(group); piece != "" {
 			l.add(table, piece)
@@ -113,7 +114,10 @@ func (l *Locks) addKey(table, key string) {
 
 // longestPiece returns the longest text between commas that neither Go nor Java considers blank, or "".
 func longestPiece(text string) (longest string) {
-	visible := func(r rune) bool { return !unicode.IsSpace(r) && (r < 0x1c || r > 0x1f) && r != 0x180e }
+	visible := func(r rune) bool {
+		blankOnlyInJava := (r >= 0x1c && r <= 0x1f) || r == 0x180e
+		return !unicode.IsSpace(r) && !blankOnlyInJava
+	}
 	for piece := range strings.SplitSeq(text, ",") {
 		if len(piece) > len(longest) && strings.ContainsFunc(piece, visible) {
 			longest = piece
@@ -215,7 +219,8 @@ func (l *Locks) String() string {
 		text = append(text, t.name...)
 		separator := byte(':')
 		for _, key := range t.keys {
-			text = append(append(text, separator), key...)
+			text = append(text, separator)
+			text = append(text, key...)
 			separator = ','
 		}
 	}
@@ -246,7 +251,8 @@ func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, e
 			value = instant.in(l.Zone)
 		}
 		text := KeyText(value)
-		exact[i], folded[i] = text, text
+		exact[i] = text
+		folded[i] = text
 		number, _ := value.(Decimal)
 		switch {
 		case c.CaseInsensitive:

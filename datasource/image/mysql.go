@@ -144,7 +144,8 @@ func (m mysqlDatabase) whereExactly(c schema.Column, v any, _ int) (string, []an
 	case "char", "varchar", "tinytext", "text", "mediumtext", "longtext", "json":
 		text := fmt.Sprint(arg)
 		exactly := projected + " = CAST(? AS BINARY)"
-		if strings.HasSuffix(base, "char") && !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
+		nonASCII := func(r rune) bool { return r > unicode.MaxASCII }
+		if strings.HasSuffix(base, "char") && !strings.ContainsFunc(text, nonASCII) {
 			return name + " = ? AND " + exactly, []any{text, text} // the first comparison lets the server use an index
 		}
 		return exactly, []any{[]byte(text)}
@@ -257,7 +258,8 @@ func mysqlBit(c schema.Column, v any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if (c.DatabaseType == "bit" || c.DatabaseType == "bit(1)") && len(b) == 1 && b[0] <= 1 {
+	singleBit := c.DatabaseType == "bit" || c.DatabaseType == "bit(1)"
+	if singleBit && len(b) == 1 && b[0] <= 1 {
 		return b[0] == 1, nil
 	}
 	return b, nil

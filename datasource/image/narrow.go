@@ -23,7 +23,8 @@ func Narrow(t *schema.Table, before, after Image) (Image, error) {
 	// Collect the names of the columns to write.
 	written := make([]string, 0, 16) // there are few columns, so a linear search is faster than a map
 	for i := range t.Columns {
-		if c := &t.Columns[i]; c.OnUpdate && len(before.Rows) > 0 {
+		c := &t.Columns[i]
+		if c.OnUpdate && len(before.Rows) > 0 {
 			f, _ := before.Rows[0].Field(c.Name)
 			written = append(written, f.Name)
 		}
@@ -31,7 +32,8 @@ func Narrow(t *schema.Table, before, after Image) (Image, error) {
 	for i, row := range before.Rows {
 		for j, f := range row {
 			g, found := now.Rows[i].at(j, f.Name)
-			if (f.Key || !found || !identical(f.Value, g.Value)) && !slices.Contains(written, f.Name) {
+			mustWrite := f.Key || !found || !identical(f.Value, g.Value)
+			if mustWrite && !slices.Contains(written, f.Name) {
 				written = append(written, f.Name)
 			}
 		}
@@ -58,7 +60,8 @@ func Identical(t *schema.Table, before, after Image) bool {
 	}
 	for i, row := range before.Rows {
 		for j, f := range row {
-			if g, found := now.Rows[i].at(j, f.Name); !found || !identical(f.Value, g.Value) {
+			g, found := now.Rows[i].at(j, f.Name)
+			if !found || !identical(f.Value, g.Value) {
 				return false
 			}
 		}

@@ -39,9 +39,12 @@ func (i Interval) String() string {
 
 // inZone returns the instant as a local time in zone. A nil zone means UTC.
 func (i Instant) in(zone *time.Location) Timestamp {
-	t, err := time.Parse(instantLayout, string(i))
-	if err != nil || zone == nil {
+	if zone == nil {
 		return Timestamp(i)
+	}
+	t, err := time.Parse(instantLayout, string(i))
+	if err != nil {
+		return Timestamp(i) // such as "infinity", or a date BC
 	}
 	return Timestamp(t.In(zone).Format(instantLayout))
 }
@@ -171,25 +174,31 @@ func (postgresDatabase) typed(c schema.Column, v any) (any, error) {
 	return postgresText(c, v)
 }
 
+// postgresBinaryWidths has the length in bytes of each fixed-width type that postgresBinary decodes.
+var postgresBinaryWidths = map[string]int{"float4": 4, "float8": 8, "interval": 16}
+
 // postgresBinary decodes a value that the server sent in its binary format, encoded as hexadecimal.
 func postgresBinary(base, text string) (any, error) {
 	b, err := hex.DecodeString(text)
-	width := map[string]int{"float4": 4, "float8": 8, "interval": 16}[base]
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case base == "bytea":
+	}
+	if base == "bytea" {
 		return b, nil
-	case len(b) != width:
+	}
+	if width := postgresBinaryWidths[base]; len(b) != width {
 		return nil, fmt.Errorf("%d bytes, want %d", len(b), width)
-	case base == "float4":
+	}
+	switch base {
+	case "float4":
 		return math.Float32frombits(binary.BigEndian.Uint32(b)), nil
-	case base == "float8":
+	case "float8":
 		return math.Float64frombits(binary.BigEndian.Uint64(b)), nil
 	}
 	return Interval{
 		Micros: int64(binary.BigEndian.Uint64(b)),
-		Days:   int32(binary.BigEndian.Uint32(b[8:])), Months: int32(binary.BigEndian.Uint32(b[12:])),
+		Days:   int32(binary.BigEndian.Uint32(b[8:])),
+		Months: int32(binary.BigEndian.Uint32(b[12:])),
 	}, nil
 }
 
@@ -221,7 +230,10 @@ func (postgresDatabase) arg(c schema.Column, v any) any {
 		return nil
 	case bool:
 		if c.DatabaseType == "bit" {
-			return map[bool]string{true: "1", false: "0"}[v]
+			if v {
+				return "1"
+			}
+			return "0"
 		}
 	case []byte:
 		return `\x` + hex.EncodeToString(v)
@@ -275,11 +287,17 @@ func Retyped(c schema.Column, v, instant any) (any, error) {
 			return nil, fmt.Errorf("column %s (%s): %s is without its time zone", c.Name, c.Cast, text)
 		}
 	case string: // a type that has no class in Java
-		if c.DatabaseType != "bool" && c.DatabaseType != "float4" && c.DatabaseType != "float8" && c.DatabaseType != "bytea" && c.DatabaseType != "interval" {
+		switch c.DatabaseType {
+		case "bool", "float4", "float8", "bytea", "interval":
+			// Keep the value as it was recorded.
+		default:
 			return Typed(schema.PostgreSQL, c, text)
 		}
 	}
-	if _, err := postgresText(c, ""); err != nil && !postgresOwn[c.DatabaseType] {
+
+	// Converting an empty text only tests whether images can hold the column's type.
+	_, err := postgresText(c, "")
+	if err != nil && !postgresOwn[c.DatabaseType] {
 		return nil, fmt.Errorf("column %s (%s): %w", c.Name, c.Cast, err)
 	}
 	return v, nil

@@ -19,7 +19,11 @@ func RowSet(columns []schema.Column, rows, first int, value func(row, column int
 	for i, c := range columns {
 		var b strings.Builder
 		for row := range rows {
-			b.WriteByte("{,"[min(row, 1)])
+			if row == 0 {
+				b.WriteByte('{')
+			} else {
+				b.WriteByte(',')
+			}
 			writeElement(&b, postgresDatabase{}.arg(c, value(row, i)))
 		}
 		b.WriteByte('}')
@@ -61,7 +65,8 @@ func (postgresDatabase) whereMany(_ string, t *schema.Table, keys [][]any, first
 	members := make([]string, len(t.PrimaryKey))
 	for i, name := range t.PrimaryKey {
 		columns[i], _ = t.Column(name)
-		names[i], members[i] = schema.PostgreSQL.Quote(name), Member(columns[i], i)
+		names[i] = schema.PostgreSQL.Quote(name)
+		members[i] = Member(columns[i], i)
 	}
 	from, args := RowSet(columns, len(keys), first, func(row, column int) any { return keys[row][column] })
 	if slices.ContainsFunc(columns, func(c schema.Column) bool { return c.OperatorSchema != "" }) {

@@ -26,7 +26,8 @@ func AppendUnnamed(query []byte, d schema.Dialect, t *schema.Table) []byte {
 	query = appendSelectList(query, d, "", SharedColumns(t), " AS x")
 	query = append(query, " FROM "...)
 	if t.Schema != "" {
-		query = append(appendQuoted(query, d, t.Schema), '.')
+		query = appendQuoted(query, d, t.Schema)
+		query = append(query, '.')
 	}
 	return appendQuoted(query, d, t.Name)
 }
@@ -42,12 +43,14 @@ func appendSelectList(list []byte, d schema.Dialect, qualifier string, columns [
 		}
 		for j, piece := range databases[d].projection(c) {
 			if j > 0 {
-				list = appendQuoted(append(list, qualifier...), d, c.Name)
+				list = append(list, qualifier...)
+				list = appendQuoted(list, d, c.Name)
 			}
 			list = append(list, piece...)
 		}
 		if qualifier != "" { // a second column of the same name would make ORDER BY ambiguous
-			list = appendQuoted(append(list, " AS "...), d, "qiao:"+c.Name)
+			list = append(list, " AS "...)
+			list = appendQuoted(list, d, "qiao:"+c.Name)
 		}
 		list = append(list, suffix...)
 	}
@@ -96,7 +99,9 @@ type imagedText string
 // KeyValue returns the field's value for use in WhereKeys. It marks non-ASCII text, so that the condition finds the row
 // whatever the connection's character set is.
 func (f Field) KeyValue() any {
-	if text, ok := f.Value.(string); ok && utf8.RuneCountInString(text) < len(text) {
+	text, ok := f.Value.(string)
+	hasMultibyte := ok && utf8.RuneCountInString(text) < len(text)
+	if hasMultibyte {
 		return imagedText(text)
 	}
 	return f.Value
@@ -167,11 +172,13 @@ func WhereRow(d schema.Dialect, t *schema.Table, row Row, first int) (where stri
 	conditions := make([]string, len(row))
 	for i, f := range row {
 		c, _ := t.Column(f.Name)
-		conditions[i] = d.Quote(c.Name) + " IS NULL"
-		if f.Value != nil {
-			condition, more := databases[d].whereExactly(c, f.Value, first+len(args))
-			conditions[i], args = condition, append(args, more...)
+		if f.Value == nil {
+			conditions[i] = d.Quote(c.Name) + " IS NULL"
+			continue
 		}
+		condition, more := databases[d].whereExactly(c, f.Value, first+len(args))
+		conditions[i] = condition
+		args = append(args, more...)
 	}
 	return strings.Join(conditions, " AND "), args
 }

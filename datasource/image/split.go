@@ -17,7 +17,9 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 		}
 		known[identity(key)] = true
 	}
-	shared.Table, own.Table = img.Table, img.Table
+
+	shared.Table = img.Table
+	own.Table = img.Table
 	seen := map[string]bool{}
 	for _, row := range img.Rows {
 		key, err := row.Key(t)
@@ -43,10 +45,12 @@ func Altered(t *schema.Table, before, after Image) (was, is Image, err error) {
 	if err != nil {
 		return was, is, err
 	}
-	was.Table, is.Table = before.Table, after.Table
+	was.Table = before.Table
+	is.Table = after.Table
 	for i, row := range before.Rows {
 		if differingField(t, row, after.Rows[i], unaltered) >= 0 {
-			was.Rows, is.Rows = append(was.Rows, row), append(is.Rows, after.Rows[i])
+			was.Rows = append(was.Rows, row)
+			is.Rows = append(is.Rows, after.Rows[i])
 		}
 	}
 	return was, is, nil

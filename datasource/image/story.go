@@ -20,9 +20,10 @@ const (
 // each row, up to a size limit. A line has the row's values before the transaction, after it, and as they are found in
 // the database.
 func Story(t *schema.Table, before, after, found Image) ([]string, error) {
+	// Index each of the three images by key, and remember the order in which the keys first appear.
 	var images [3]map[string]Row
 	names := make(map[string]string)
-	order := []string(nil)
+	var order []string
 	for i, img := range []Image{before, after, found} {
 		images[i] = make(map[string]Row, len(img.Rows))
 		for _, row := range img.Rows {
@@ -74,7 +75,8 @@ func tellRow(t *schema.Table, was, left, is Row) string {
 	var columns []string
 	for _, f := range left {
 		now, _ := is.Field(f.Name)
-		if c, _ := t.Column(f.Name); equalIn(c, f.Value, now.Value) {
+		c, _ := t.Column(f.Name)
+		if equalIn(c, f.Value, now.Value) {
 			continue
 		}
 		if len(columns) == maxStoryColumns {

@@ -56,10 +56,11 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 				continue
 			}
 			for _, text := range []string{old, now} {
+				if text == "" {
+					continue
+				}
 				for _, name := range names {
-					if text != "" {
-						l.add(name, text)
-					}
+					l.add(name, text)
 				}
 			}
 		}
@@ -71,12 +72,17 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 // AddUnique would add.
 func (l *Locks) AddValue(t *schema.Table, columns []schema.UniqueColumn, row Row) error {
 	names, err := l.appendNames(nil, t)
-	if text := uniqueKey(t, schema.UniqueKey{Columns: columns, NullsEqual: true}, row); text != "" {
-		for _, name := range names {
-			l.add(name, text)
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	text := uniqueKey(t, schema.UniqueKey{Columns: columns, NullsEqual: true}, row)
+	if text == "" {
+		return nil
+	}
+	for _, name := range names {
+		l.add(name, text)
+	}
+	return nil
 }
 
 // appendUniqueKeys appends the locks for a row's values in all unique indexes, except partial indexes.
@@ -98,6 +104,9 @@ func appendUniqueKeys(keys []string, t *schema.Table, row Row) []string {
 // that rows may still be removed.
 func (l *Locks) AddKeyless(t *schema.Table, img Image, xid string) error {
 	names, err := l.appendNames(nil, t)
+	if err != nil {
+		return err
+	}
 	sum := sha256.Sum256([]byte(xid))
 	keys := []string{uniqueMark + hex.EncodeToString(sum[:16])}
 	for _, row := range img.Rows {
@@ -108,17 +117,23 @@ func (l *Locks) AddKeyless(t *schema.Table, img Image, xid string) error {
 			l.add(name, key)
 		}
 	}
-	return err
+	return nil
 }
 
 // ownKey reports whether AddUnique skips an index. It skips an index that includes the whole primary key, and an index
 // on an expression whose value images do not hold.
 func ownKey(t *schema.Table, key schema.UniqueKey) bool {
-	has := func(name string) bool {
-		return slices.ContainsFunc(key.Columns, func(c schema.UniqueColumn) bool { return c.Prefix == 0 && strings.EqualFold(c.Name, name) })
+	isOpaqueExpression := func(c schema.UniqueColumn) bool { return c.Name == "" && c.Folds == "" }
+	if slices.ContainsFunc(key.Columns, isOpaqueExpression) {
+		return true
 	}
-	unknown := func(c schema.UniqueColumn) bool { return c.Name == "" && c.Folds == "" }
-	return slices.ContainsFunc(key.Columns, unknown) || !slices.ContainsFunc(t.PrimaryKey, func(name string) bool { return !has(name) })
+	for _, name := range t.PrimaryKey {
+		coversColumn := func(c schema.UniqueColumn) bool { return c.Prefix == 0 && strings.EqualFold(c.Name, name) }
+		if !slices.ContainsFunc(key.Columns, coversColumn) {
+			return false
+		}
+	}
+	return true
 }
 
 // word matches an identifier in the condition of a partial index.
@@ -128,9 +143,15 @@ var word = regexp.MustCompile(`[\pL_][\pL\pN_$]*`)
 // index.
 func decidesUnique(t *schema.Table, column string) bool {
 	for _, key := range t.Unique {
-		if slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool { return strings.EqualFold(u.Name, column) }) ||
-			slices.ContainsFunc(word.FindAllString(key.Where, -1), func(name string) bool { return strings.EqualFold(name, column) }) {
-			return true
+		for _, u := range key.Columns {
+			if strings.EqualFold(u.Name, column) {
+				return true
+			}
+		}
+		for _, name := range word.FindAllString(key.Where, -1) {
+			if strings.EqualFold(name, column) {
+				return true
+			}
 		}
 	}
 	return false
@@ -145,7 +166,8 @@ func entersOrLeaves(t *schema.Table, key schema.UniqueKey, was, is Row) bool {
 	for _, name := range word.FindAllString(key.Where, -1) {
 		old, found := was.Field(name)
 		now, _ := is.Field(name)
-		if c, _ := t.Column(name); found && !equalIn(c, old.Value, now.Value) {
+		c, _ := t.Column(name)
+		if found && !equalIn(c, old.Value, now.Value) {
 			return true
 		}
 	}
@@ -162,15 +184,20 @@ func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
 	for _, u := range key.Columns {
 		name := u.Name + u.Folds // only one of the two is set
 		f, found := row.Field(name)
-		if !found || f.Value == nil && !key.NullsEqual {
+		if !found || (f.Value == nil && !key.NullsEqual) {
 			return ""
 		}
 		text := canonical(beginning(f.Value, u.Prefix))
-		if c, _ := t.Column(name); c.CaseInsensitive || u.Collation != "" || u.Folds != "" {
+		c, _ := t.Column(name)
+		if c.CaseInsensitive || u.Collation != "" || u.Folds != "" {
 			text = folded(text)
 		}
-		hashed = append(append(hashed, strings.ToLower(name)...), 0)
-		hashed = append(append(hashed, strings.TrimRight(text, " ")...), 0)
+
+		// A zero byte ends each name and each value.
+		hashed = append(hashed, strings.ToLower(name)...)
+		hashed = append(hashed, 0)
+		hashed = append(hashed, strings.TrimRight(text, " ")...)
+		hashed = append(hashed, 0)
 	}
 	sum := sha256.Sum256(hashed)
 	return uniqueMark + lowerBase32.EncodeToString(sum[:20])
@@ -204,10 +231,12 @@ func folded(text string) string {
 	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return strings.ToLower(text)
 	}
-	return cases.Fold().String(strings.Map(func(r rune) rune {
+	dropAccent := func(r rune) rune {
 		if unicode.Is(unicode.Mn, r) {
 			return -1
 		}
 		return r
-	}, norm.NFKD.String(text)))
+	}
+	decomposed := norm.NFKD.String(text) // separates accents from their letters
+	return cases.Fold().String(strings.Map(dropAccent, decomposed))
 }

@@ -187,8 +187,6 @@ func canonical(v any) string {
 			return "number 1"
 		}
 		return "number 0"
-	}
-	switch v := v.(type) {
 	case int32:
 		return "number " + strconv.Itoa(int(v))
 	case int64:
@@ -223,7 +221,8 @@ func plainDecimal(s string) string {
 	sign := ""
 	switch {
 	case strings.HasPrefix(mantissa, "-"):
-		sign, mantissa = "-", mantissa[1:]
+		sign = "-"
+		mantissa = mantissa[1:]
 	case strings.HasPrefix(mantissa, "+"):
 		mantissa = mantissa[1:]
 	}

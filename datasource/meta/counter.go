@@ -21,14 +21,18 @@ func (c *Cache) DeclareCounters(list string) error {
 		if len(words) == 0 {
 			continue
 		}
-		name, up := words[0], len(words) == 2 && strings.EqualFold(words[1], "up")
+		name := words[0]
+		up := len(words) == 2 && strings.EqualFold(words[1], "up")
 		dot := strings.LastIndexByte(name, '.')
-		if dot <= 0 || dot == len(name)-1 || strings.ContainsAny(name, ";\"`") || len(words) > 1 && !up {
+		hasTableAndColumn := dot > 0 && dot < len(name)-1
+		hasUnknownWords := len(words) > 1 && !up
+		if !hasTableAndColumn || hasUnknownWords || strings.ContainsAny(name, ";\"`") {
 			return fmt.Errorf(`Config.Counters has %q; write "table.column, table.column up", without quotes`, strings.TrimSpace(item))
 		}
 		table := strings.ToLower(name[:dot])
 		column := name[dot+1:]
-		if named(c.counters[table], column) && named(c.rising[table], column) != up {
+		alreadyDeclared := named(c.counters[table], column)
+		if alreadyDeclared && named(c.rising[table], column) != up {
 			return fmt.Errorf(`Config.Counters has %s with and without "up"; keep the direction in which it changes more often`, name)
 		}
 		c.counters[table] = append(c.counters[table], column)
@@ -60,10 +64,12 @@ func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schem
 	if len(rows) == 0 {
 		t.Unshared = "this user may not read the table's constraints"
 	}
+	mayBreak := func(condition sqlparse.Condition) bool { return !survivesRollbacks(t, condition) }
 	for _, row := range rows {
 		r := record{values: row}
-		conditions, err := sqlparse.Constraints(c.dialect, r.text(len(row)-1))
-		if err != nil || r.err != nil || slices.ContainsFunc(conditions, func(c sqlparse.Condition) bool { return !survivesRollbacks(t, c) }) {
+		conditions, parseErr := sqlparse.Constraints(c.dialect, r.text(len(row)-1))
+		unreadable := parseErr != nil || r.err != nil
+		if unreadable || slices.ContainsFunc(conditions, mayBreak) {
 			t.Unshared = "a unique index, a foreign key, a generated column, a policy, or a CHECK that is no simple bound depends on a counter"
 		}
 	}
@@ -104,5 +110,6 @@ func survivesRollbacks(t *schema.Table, c sqlparse.Condition) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return named(t.Counters, name) })
 	}
 	c = c.Mirror(t.Rising)
-	return !has(c.Other) && !(has(c.Lower) && has(c.Upper))
+	boundedBothWays := has(c.Lower) && has(c.Upper)
+	return !has(c.Other) && !boundedBothWays
 }

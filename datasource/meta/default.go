@@ -13,17 +13,19 @@ var constantDefault = regexp.MustCompile(`(?i)^\(*(?:(-?\d+(?:\.\d+)?)|'((?:[^'\
 // constant parses the expression of a column's default, as the catalogue shows it. It returns the value, or nil if the
 // expression is not a constant.
 func constant(expression string) any {
-	found := constantDefault.FindStringSubmatch(expression)
-	switch {
-	case found == nil:
+	match := constantDefault.FindStringSubmatch(expression)
+	if match == nil {
 		return nil
-	case found[3] != "":
-		return strings.EqualFold(found[3], "true")
-	case found[1] == "":
-		return strings.ReplaceAll(found[2], "''", "'")
 	}
-	if n, err := strconv.ParseInt(found[1], 10, 64); err == nil {
+	number, text, boolean := match[1], match[2], match[3]
+	if boolean != "" {
+		return strings.EqualFold(boolean, "true")
+	}
+	if number == "" {
+		return strings.ReplaceAll(text, "''", "'")
+	}
+	if n, err := strconv.ParseInt(number, 10, 64); err == nil {
 		return n
 	}
-	return found[1]
+	return number // a fraction or a very large integer stays text
 }

@@ -26,7 +26,8 @@ var statementWithEffects = regexp.MustCompile(`(?i)\b(NOTIFY\s|LOCK\s+TABLE\b|NE
 // functions that the body calls, regardless of how the function is declared. For built-in functions and functions whose
 // body is hidden, it guesses from the words in the name.
 func EffectsOf(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (e Effects, err error) {
-	for i, calls := 0, []sqlparse.Call{call}; i < len(calls); i++ {
+	calls := []sqlparse.Call{call} // grows as the loop finds further calls
+	for i := 0; i < len(calls); i++ {
 		var bodies [][]any
 		if query := catalogues[d].allBodies; query != "" {
 			bodies, err = conn.Query(ctx, query, calls[i].Schema, calls[i].Name)

@@ -48,9 +48,13 @@ func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []
 		return nil, nil
 	}
 	writers, err := writingFunctions(ctx, conn, d, true)
-	if err != nil || len(writers) == 0 {
+	if err != nil {
 		return nil, err
 	}
+	if len(writers) == 0 {
+		return nil, nil
+	}
+
 	rows, err := conn.Query(ctx, catalogues[d].callers)
 	if err != nil {
 		return nil, fmt.Errorf("list the callers of stored functions: %w", err)
@@ -107,11 +111,15 @@ func writingFunctions(ctx context.Context, conn Queryer, d schema.Dialect, withR
 			calledBy[called] = append(calledBy[called], name)
 		}
 	}
+
+	// Every function that calls a writer is a writer too.
 	writers := map[string]bool{}
-	for ; len(queue) > 0; queue = queue[1:] {
-		if !writers[queue[0]] {
-			writers[queue[0]] = true
-			queue = append(queue, calledBy[queue[0]]...)
+	for len(queue) > 0 {
+		name := queue[0]
+		queue = queue[1:]
+		if !writers[name] {
+			writers[name] = true
+			queue = append(queue, calledBy[name]...)
 		}
 	}
 	return writers, nil

@@ -48,18 +48,23 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 			if !s.locked {
 				continue
 			}
-			if same, err := o.agrees(ctx, t, s); err != nil {
+			same, err := o.agrees(ctx, t, s)
+			if err != nil {
 				return err
-			} else if !same { // The next probe will detect the change too, and reload the table.
+			}
+			if !same { // The next probe will detect the change too, and reload the table.
 				delete(watches, t)
 			}
 		}
 	}
+
+	// Count this transaction as enough holders for other probes to skip these indicators.
 	for _, w := range watches {
 		w.holders.Add(enoughHolders)
 		defer w.holders.Add(-enoughHolders)
 	}
-	for renewed := o.at; wait(); {
+	renewed := o.at
+	for wait() {
 		if time.Since(renewed) < holdersTrusted/2 {
 			continue
 		}

@@ -20,7 +20,11 @@ func adoptKey(t *schema.Table, candidates []schema.UniqueKey) {
 	var best []int
 	var key schema.UniqueKey
 	for _, index := range candidates {
-		if rank := keyRank(t, index); rank != nil && (best == nil || slices.Compare(rank, best) < 0) {
+		rank := keyRank(t, index)
+		if rank == nil {
+			continue
+		}
+		if best == nil || slices.Compare(rank, best) < 0 {
 			best = rank
 			key = index
 		}

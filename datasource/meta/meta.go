@@ -145,11 +145,14 @@ func (c *Cache) RecentIn(ctx context.Context, conn Queryer, path, schemaName, ta
 // cache, so that adding a key takes effect immediately.
 func (c *Cache) keyed(ctx context.Context, conn Queryer, age time.Duration, n name) (*schema.Table, error) {
 	t, err := c.youngerThan(ctx, conn, age, n)
-	if err == nil && len(t.PrimaryKey) == 0 {
+	if err != nil {
+		return t, err
+	}
+	if len(t.PrimaryKey) == 0 {
 		c.Invalidate(n.schema, n.table)
 		return nil, fmt.Errorf("read the schema of table %s: %w", n, noPrimaryKey())
 	}
-	return t, err
+	return t, nil
 }
 
 // lookupMaxAge returns the cached table if it is not older than maxAge. Otherwise it reads the table, or waits for a
@@ -237,7 +240,11 @@ func (c *Cache) entryOf(n name, age time.Duration) (e *entry, mine bool) {
 func (e *entry) olderThan(age time.Duration) bool {
 	select {
 	case <-e.done:
-		return e.watch != nil && e.watch.stale.Load() || time.Since(e.readAt) >= max(age, min(pauses*e.took, timeToLive))
+		if e.watch != nil && e.watch.stale.Load() {
+			return true
+		}
+		minLifetime := min(pauses*e.took, timeToLive)
+		return time.Since(e.readAt) >= max(age, minLifetime)
 	default:
 		return false
 	}
@@ -321,14 +328,20 @@ func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *sc
 		conn.barrier() // the table must not be older than its indicators
 	}
 	t, err = c.read(ctx, conn, n)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if delete(c.unusable, n); isVerdict(err) && len(c.unusable) < maxTables {
+	delete(c.unusable, n)
+	if isVerdict(err) && len(c.unusable) < maxTables {
 		c.unusable[n] = true
 	}
-	if err != nil || w == nil {
+	if err != nil {
 		return t, nil, err
 	}
+	if w == nil {
+		return t, nil, nil
+	}
+	// Drop the watches of tables that have been garbage collected.
 	maps.DeleteFunc(c.watches, func(t weak.Pointer[schema.Table], _ *watch) bool { return t.Value() == nil })
 	c.watches[weak.Make(t)] = w
 	return t, w, nil

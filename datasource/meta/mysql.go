@@ -63,7 +63,9 @@ func (m *mysqlReader) table(ctx context.Context, session Queryer, n name) (*sche
 	}
 	for _, c := range t.Columns {
 		if c.Opaque {
-			t.Hazards = append(t.Hazards, denied("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column", schema.Hazard{Update: true, Column: c.Name}))
+			hazard := denied("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column",
+				schema.Hazard{Update: true, Column: c.Name})
+			t.Hazards = append(t.Hazards, hazard)
 		}
 	}
 	t.Unique, err = uniqueKeys(ctx, conn, mysqlUnique, append(tableArgs(n), tableArgs(n)...)...)
@@ -149,26 +151,30 @@ func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column,
 	defaults := map[string]string{}
 	for _, row := range rows {
 		r := record{values: row}
+		columnName := r.text(0)
 		columnType := strings.ToLower(r.text(2))
 		extra := strings.ToLower(r.text(4))
-		if defaultIsExpression(definition, r.text(0), r.text(7)) {
+		defaultText := r.text(7)
+		dataType := strings.ToLower(r.text(1))
+		if defaultIsExpression(definition, columnName, defaultText) {
 			extra += " " + oceanBaseExpression
 		}
-		columns = append(columns, schema.Column{
-			Name:            r.text(0),
-			JDBCType:        mysqlJDBC(strings.ToLower(r.text(1)), columnType),
+		c := schema.Column{
+			Name:            columnName,
+			JDBCType:        mysqlJDBC(dataType, columnType),
 			DatabaseType:    columnType,
 			Nullable:        strings.EqualFold(r.text(3), "YES"),
 			AutoIncrement:   strings.Contains(extra, "auto_increment"),
 			Generated:       mysqlGenerated(extra),
 			Hidden:          strings.Contains(extra, "invisible"),
-			Default:         mysqlDefault(row[7], r.text(7), strings.ToLower(r.text(1)), extra, mariaDB),
+			Default:         mysqlDefault(row[7], defaultText, dataType, extra, mariaDB),
 			OnUpdate:        strings.Contains(extra, "on update"),
 			CaseInsensitive: strings.HasSuffix(r.text(5), "_ci"),
 			Opaque:          !strings.Contains(r.text(6), "select"),
-		})
-		if c := columns[len(columns)-1]; row[7] != nil {
-			if sql, needed := mysqlDefaultSQL(c, r.text(7), extra, mariaDB); needed {
+		}
+		columns = append(columns, c)
+		if hasDefault := row[7] != nil; hasDefault {
+			if sql, needed := mysqlDefaultSQL(c, defaultText, extra, mariaDB); needed {
 				defaults[c.Name] = sql
 			}
 		}

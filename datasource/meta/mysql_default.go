@@ -18,8 +18,10 @@ func mysqlDefault(shown any, text, dataType, extra string, mariaDB bool) any {
 		return constant(text)
 	case strings.Contains(extra, oceanBaseExpression):
 		return nil
-	case shown == nil, dataType == "bit", strings.HasSuffix(dataType, "binary"), strings.Contains(extra, "default_generated"), strings.HasPrefix(strings.ToUpper(text), "CURRENT_TIMESTAMP"):
-		return nil
+	case shown == nil, dataType == "bit", strings.HasSuffix(dataType, "binary"):
+		return nil // there is no default, or its text is not the value
+	case strings.Contains(extra, "default_generated"), strings.HasPrefix(strings.ToUpper(text), "CURRENT_TIMESTAMP"):
+		return nil // the default is an expression
 	}
 	return text
 }
@@ -30,7 +32,9 @@ func mysqlDefault(shown any, text, dataType, extra string, mariaDB bool) any {
 func mysqlDefaultSQL(c schema.Column, shown, extra string, mariaDB bool) (sql string, needed bool) {
 	switch {
 	case c.Default != nil:
-		rounded := c.JDBCType == schema.JDBCReal && !strings.Contains(c.DatabaseType, "(") && len(strings.TrimLeft(shown, "-0.")) >= 6
+		const shownFloatDigits = 6
+		plainFloat := c.JDBCType == schema.JDBCReal && !strings.Contains(c.DatabaseType, "(")
+		rounded := plainFloat && len(strings.TrimLeft(shown, "-0.")) >= shownFloatDigits
 		return "", rounded || strings.Contains(shown, "?")
 	case mariaDB && shown == "NULL":
 		return "", false

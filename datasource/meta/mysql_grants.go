@@ -31,20 +31,32 @@ func grantQueries(database string) []request {
 func readGrants(ctx context.Context, conn Queryer, database string) (grants, error) {
 	queries := grantQueries(database)
 	rows, err := queries[0].run(ctx, conn)
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return grants{}, err
 	}
+	if len(rows) == 0 {
+		return grants{}, nil
+	}
 	r := record{values: rows[0]}
-	g := grants{mariaDB: strings.Contains(r.text(0), "MariaDB"), tables: map[string][]string{}}
-	g.oceanBase = strings.Contains(r.text(0), "OceanBase")
+	version, databaseName := r.text(0), r.text(1)
+	g := grants{
+		mariaDB:   strings.Contains(version, "MariaDB"),
+		oceanBase: strings.Contains(version, "OceanBase"),
+		tables:    map[string][]string{},
+	}
+
 	rows, err = queries[1].run(ctx, conn)
 	for _, row := range rows {
-		switch on := grantLine.FindStringSubmatch((&record{values: row}).text(0)); {
-		case on == nil:
-		case on[2] == "*":
-			g.tables[""] = append(g.tables[""], strings.Split(on[1], ", ")...)
-		case like(r.text(1), on[2]):
-			g.tables[on[3]] = append(g.tables[on[3]], strings.Split(on[1], ", ")...)
+		match := grantLine.FindStringSubmatch((&record{values: row}).text(0))
+		if match == nil {
+			continue
+		}
+		privileges, databasePattern, table := match[1], match[2], match[3]
+		switch {
+		case databasePattern == "*":
+			g.tables[""] = append(g.tables[""], strings.Split(privileges, ", ")...)
+		case like(databaseName, databasePattern):
+			g.tables[table] = append(g.tables[table], strings.Split(privileges, ", ")...)
 		}
 	}
 	return g, unlessRefused(err)
@@ -86,7 +98,8 @@ func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Ha
 		AND table_type = 'BASE TABLE' AND table_name NOT IN ('undo_log', 'qiao_resource') ORDER BY 1`)
 	var hidden []string
 	for _, row := range rows {
-		if table := (&record{values: row}).text(0); !g.has("TRIGGER", table) && !named(c.trusted, table+".*") {
+		table := (&record{values: row}).text(0)
+		if !g.has("TRIGGER", table) && !named(c.trusted, table+".*") {
 			hidden = append(hidden, table)
 		}
 	}

@@ -29,7 +29,8 @@ func oceanBaseDefinition(ctx context.Context, conn Queryer, n name) ([]string, e
 func defaultIsExpression(definition []string, column, shown string) bool {
 	return slices.ContainsFunc(definition, func(line string) bool {
 		rest, found := strings.CutPrefix(strings.TrimLeft(line, " `\""), column)
-		return found && strings.IndexAny(rest, " `\"") == 0 && strings.Contains(rest, " DEFAULT ("+shown+")")
+		isColumnLine := found && strings.IndexAny(rest, " `\"") == 0 // a space or a quote ends the name
+		return isColumnLine && strings.Contains(rest, " DEFAULT ("+shown+")")
 	})
 }
 

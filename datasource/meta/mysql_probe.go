@@ -22,6 +22,12 @@ import (
 const mysqlCounters = `SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_table', 'Com_create_table', 'Com_drop_table',
 	'Com_rename_table', 'Open_table_definitions', 'Opened_table_definitions')`
 
+// The result of mysqlCounters has numCounters rows. The first numDDLCounters rows are the Com_ statement counters.
+const (
+	numCounters    = 6
+	numDDLCounters = 4
+)
+
 // mysqlCacheCounters reads only the last two counters of mysqlCounters, at two thirds of the cost. It returns them from
 // MySQL 8.0 on. The table global_status needs no privilege, and works even if the Performance Schema is off.
 const mysqlCacheCounters = `SELECT /*!80000 variable_name, variable_value, */ 0 /*!80000 FROM performance_schema.global_status
@@ -76,11 +82,17 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 
 	counters := mysqlCounters
 	counts, err := conn.Query(ctx, counters)
-	if mysqlRefused(err) || err == nil && mysqlActivity(counts) == "" {
-		counters = "SELECT 1" // This query yields an empty digest, so every transaction runs the verifiers.
-	} else if err != nil {
+	if err != nil && !mysqlRefused(err) {
 		return nil, err
 	}
+	if err != nil || mysqlActivity(counts) == "" {
+		// The server does not provide the counters. This query yields an empty digest, so every transaction runs the
+		// verifiers.
+		counters = "SELECT 1"
+	}
+
+	// In InnoDB, a listing would start the transaction's snapshot. The probe then sends the counters instead, and the
+	// listing runs only after they have changed.
 	for _, query := range listings {
 		s := &indicator{need: NeedTable, query: query, digest: digest, locked: true}
 		if inInnoDB {
@@ -158,7 +170,9 @@ func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *w
 		m.everywhere.large.Store(true)
 	}
 	m.nearby.large.Store(manyTables)
-	indicators := []*indicator{nearby, {need: NeedReferences, query: counters, digest: mysqlActivity, verify: m.sameEverywhere(n), costly: true}}
+	everywhere := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: m.sameEverywhere(n), costly: true}
+	indicators := []*indicator{nearby, everywhere}
+
 	g, err := readGrants(ctx, conn, n.schema)
 	w.admitsDDL = g.oceanBase
 	m.everywhere.mariaDB.Store(g.mariaDB)
@@ -234,7 +248,7 @@ func mysqlDefinition(rows [][]any) string {
 
 // mysqlActivity returns a digest of all counters of mysqlCounters, or "" if the server lacks any of them.
 func mysqlActivity(rows [][]any) string {
-	if len(rows) != 6 {
+	if len(rows) != numCounters {
 		return ""
 	}
 	return digest(rows)
@@ -257,10 +271,10 @@ func mysqlCacheActivity(rows [][]any) string {
 
 // mysqlStatements is like mysqlActivity, but covers only the counters of DDL statements.
 func mysqlStatements(rows [][]any) string {
-	if len(rows) != 6 {
+	if len(rows) != numCounters {
 		return ""
 	}
-	return digest(rows[:4])
+	return digest(rows[:numDDLCounters])
 }
 
 // sameAnswer runs a query, and returns a verifier that checks whether the query still has the same result.
@@ -310,7 +324,8 @@ func (m *mysqlReader) sameReferences(ctx context.Context, conn Queryer, found, k
 	for _, key := range known {
 		// Running DDL on a child table can hide its key. Wait for that DDL, so that the key is not mistaken for a
 		// dropped key.
-		if _, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(key.Schema, key.Table)); err != nil && !mysqlRefused(err) {
+		_, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(key.Schema, key.Table))
+		if err != nil && !mysqlRefused(err) {
 			return false, err
 		}
 	}

@@ -106,13 +106,24 @@ func (r *referrers) references(ctx context.Context, session Queryer, n name, t *
 		conn.expect(own...)
 	}
 	references, hazards, err := mysqlReferencesFrom(ctx, conn, n, t, r.databases)
-	if err == nil && r.mariaDB.Load() && !r.large.Load() && r.scans.Add(1)%countTablesEvery == 0 {
-		var rows [][]any // listing only the names does not open any table
-		rows, err = unlimited{conn}.Query(ctx, "SELECT COUNT(*) FROM information_schema.tables WHERE "+r.databases)
-		r.large.Store(len(rows) > 0 && firstRow(rows).number(0) > ManyTables)
-		err = unlessRefused(err)
+	if err != nil {
+		return references, hazards, err
 	}
-	return references, hazards, err
+	return references, hazards, r.recountTables(ctx, conn)
+}
+
+// recountTables checks, after every countTablesEvery scans, whether a small MariaDB server has become large.
+func (r *referrers) recountTables(ctx context.Context, conn Queryer) error {
+	if !r.mariaDB.Load() || r.large.Load() {
+		return nil
+	}
+	if r.scans.Add(1)%countTablesEvery != 0 {
+		return nil
+	}
+	// Listing only the names does not open any table.
+	rows, err := unlimited{conn}.Query(ctx, "SELECT COUNT(*) FROM information_schema.tables WHERE "+r.databases)
+	r.large.Store(len(rows) > 0 && firstRow(rows).number(0) > ManyTables)
+	return unlessRefused(err)
 }
 
 // sharedKeys reads the foreign keys of the child tables that the shared scan lists for t. complete is true if no other
@@ -126,7 +137,8 @@ func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t 
 		}
 		answers = append(answers, rows)
 	}
-	state := scanState{statements: mysqlStatements(answers[1]), grants: digest(slices.Concat(answers[2:]...))}
+	foldedName, counters, grantResults := answers[0], answers[1], answers[2:]
+	state := scanState{statements: mysqlStatements(counters), grants: digest(slices.Concat(grantResults...))}
 	if state.statements == "" || state.grants == "" {
 		return nil, false, nil
 	}
@@ -135,7 +147,7 @@ func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t 
 	if scan == nil || scan.children == nil {
 		return nil, false, err
 	}
-	children := scan.children[firstRow(answers[0]).text(0)]
+	children := scan.children[firstRow(foldedName).text(0)]
 	if len(children) > maxReferrers {
 		return nil, false, nil
 	}
@@ -159,7 +171,11 @@ func (r *referrers) scan(ctx context.Context, conn Queryer, state scanState) (*s
 		if s == nil || s.grants != state.grants {
 			return false
 		}
-		return s.began.After(asked) || s.children != nil && s.statements == state.statements && time.Since(s.began) < timeToLive
+		if s.began.After(asked) { // another caller has scanned while this caller waited
+			return true
+		}
+		complete := s.children != nil
+		return complete && s.statements == state.statements && time.Since(s.began) < timeToLive
 	}
 	if s := r.shared.Load(); usable(s) {
 		return s, nil
@@ -252,5 +268,7 @@ func explainOpenedTables(ctx context.Context, conn *prefetcher, n name, t *schem
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	counter := openCounter{conn: conn}
 	opened := counter.opens(ctx, "DELETE FROM "+table, "UPDATE "+table+" SET "+strings.Join(assignments, ", "))
-	return opened[0] == int64(1+len(onDelete)) && opened[1] == int64(1+len(onUpdate)), counter.err
+	deleteExplained := opened[0] == int64(1+len(onDelete))
+	updateExplained := opened[1] == int64(1+len(onUpdate))
+	return deleteExplained && updateExplained, counter.err
 }

@@ -24,7 +24,8 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 	r := record{values: rows[0]}
 	user := r.text(0)
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
-	insert, update := r.text(1), r.text(2)
+	insert := r.text(1)
+	update := r.text(2)
 	maySelect, mayDelete := rightsTrials(n, r.text(3))
 	if r.err != nil {
 		return nil, r.err

@@ -35,7 +35,8 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 		return nil, err
 	}
 	var triggers []trigger
-	onDelete, beforeUpdate := false, false
+	hasNonLocalDelete := false
+	hasBeforeUpdate := false
 	for _, row := range rows {
 		r := record{values: row}
 		before := strings.EqualFold(r.text(2), "BEFORE")
@@ -43,23 +44,29 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 		if r.err != nil {
 			return nil, r.err
 		}
-		onDelete = onDelete || found.Delete && !found.Local
-		beforeUpdate = beforeUpdate || before && found.Update
+		if found.Delete && !found.Local {
+			hasNonLocalDelete = true
+		}
+		if before && found.Update {
+			hasBeforeUpdate = true
+		}
 		if !strings.HasPrefix(found.Name, "pt_osc_") {
 			// Ignore the triggers of pt-online-schema-change. They copy every change, including the changes of a
 			// rollback.
 			triggers = append(triggers, found)
 		}
 	}
+
 	hazards := triggerHazards(t, triggers)
-	if beforeUpdate {
+	if hasBeforeUpdate {
 		cleared, err := oceanBaseSetNull(ctx, conn, t)
 		if err != nil {
 			return nil, err
 		}
 		hazards = append(hazards, cleared...)
 	}
-	if onDelete {
+
+	if hasNonLocalDelete {
 		// The user can see triggers. Hidden cascades cannot be detected, because the tables that they open cannot be
 		// distinguished from the tables that the DELETE trigger opens.
 		return hazards, nil
@@ -111,12 +118,15 @@ func mysqlStamp(text string) (columns []string) {
 	}
 	block := b.take("begin")
 	for b.take("set") {
-		for again := true; again; again = b.take(",") {
+		for { // one SET statement may have several assignments
 			column, ok := b.assignment()
 			if !ok {
 				return nil
 			}
 			columns = append(columns, column)
+			if !b.take(",") {
+				break
+			}
 		}
 		if !b.take(";") || !block {
 			break
@@ -125,7 +135,8 @@ func mysqlStamp(text string) (columns []string) {
 	if block && !b.take("end") {
 		return nil
 	}
-	if b.take(";"); len(b.rest) > 0 {
+	b.take(";") // optional
+	if len(b.rest) > 0 {
 		return nil
 	}
 	return columns

@@ -54,15 +54,22 @@ func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []s
 	column := schema.MySQL.Quote(t.Columns[writable].Name)
 	opened := p.opens(ctx, "SELECT 1 FROM "+table, // the baseline, above one if the server logs to a table
 		"INSERT IGNORE INTO "+table+" ("+column+") SELECT NULL FROM DUAL", "UPDATE "+table+" SET "+column+" = NULL", "DELETE FROM "+table)
-	more := func(i int) bool { return opened[0] > 0 && opened[i] > opened[0] }
-	r := schema.Trigger{Name: schema.Unseen, Hidden: true, Insert: more(1), Update: more(2), Delete: more(3)}
+	baseline, byInsert, byUpdate, byDelete := opened[0], opened[1], opened[2], opened[3]
+	aboveBaseline := func(count int64) bool { return baseline > 0 && count > baseline }
+	r := schema.Trigger{
+		Name: schema.Unseen, Hidden: true,
+		Insert: aboveBaseline(byInsert), Update: aboveBaseline(byUpdate), Delete: aboveBaseline(byDelete),
+	}
 	if p.countsTriggers && !p.metTriggers {
-		r.Insert, r.Update = false, false
+		// The table has no triggers. A DELETE may still open other tables through a hidden foreign key.
+		r.Insert = false
+		r.Update = false
 		if !r.Delete || len(t.References) > 0 {
 			return nil
 		}
 	}
-	if r.Insert && r.Update && r.Delete && p.err == nil {
+	firesOnAllEvents := r.Insert && r.Update && r.Delete
+	if firesOnAllEvents && p.err == nil {
 		// Rule out pt-online-schema-change, which creates three triggers and a table named _<table>_new.
 		var rows [][]any
 		rows, p.err = unlimited{p.conn}.Query(ctx, "SELECT 1 FROM information_schema.tables"+inTable, n.schema, "_"+t.Name+"_new")
@@ -118,7 +125,8 @@ func (p *openCounter) opens(ctx context.Context, statements ...string) []int64 {
 	counts := p.measure(ctx, again)
 	for i := range least {
 		if least[i] > 1 {
-			least[i], counts = min(least[i], counts[0], counts[1]), counts[2:]
+			least[i] = min(least[i], counts[0], counts[1])
+			counts = counts[2:]
 		}
 	}
 	return least
@@ -136,8 +144,13 @@ func (p *openCounter) measure(ctx context.Context, statements []string) []int64 
 	for _, statement := range statements {
 		p.conn.expect(explain(statement), request{sql: openCounters})
 	}
-	counts, before := make([]int64, len(statements)), p.counters(ctx)
-	for i := 0; i < len(statements) && p.err == nil; i++ {
+
+	counts := make([]int64, len(statements))
+	before := p.counters(ctx)
+	for i := range statements {
+		if p.err != nil {
+			break
+		}
 		_, err := explain(statements[i]).run(ctx, p.conn)
 		p.err = unlessRefused(err)
 		after := p.counters(ctx)
@@ -172,9 +185,20 @@ func (p *openCounter) counters(ctx context.Context) map[string]int64 {
 // does not support or allow the query. It returns all other errors unchanged, as well as lock wait timeouts, deadlocks
 // and interruptions.
 func unlessRefused(err error) error {
+	const (
+		lockWaitTimeout  = 1205
+		deadlock         = 1213
+		queryInterrupted = 1317
+		statementTimeout = 1969 // MariaDB
+		queryTimeout     = 3024 // MySQL
+	)
 	var refusal *mysql.MySQLError
-	if errors.As(err, &refusal) && !slices.Contains([]uint16{1205, 1213, 1317, 1969, 3024}, refusal.Number) {
-		return nil
+	if !errors.As(err, &refusal) {
+		return err
 	}
-	return err
+	switch refusal.Number {
+	case lockWaitTimeout, deadlock, queryInterrupted, statementTimeout, queryTimeout:
+		return err
+	}
+	return nil
 }

@@ -106,13 +106,19 @@ func postgresTable(ctx context.Context, conn Queryer, n name) (*schema.Table, er
 		return nil, r.err
 	case err != nil:
 		return nil, fmt.Errorf("the catalogue's number of the table: %w", err)
+	}
+
+	temporary := r.text(4) == "t"
+	hasChildTables := r.text(5) == "true"
+	hasForeignPartition := r.text(6) == "true"
+	switch {
 	case kind != "":
 		return nil, notATable(kind)
-	case r.text(4) == "t":
+	case temporary:
 		return nil, notATable("a temporary table, which other connections do not see")
-	case r.text(6) == "true":
+	case hasForeignPartition:
 		return nil, notATable("a table with a foreign table for a partition")
-	case r.text(5) == "true" && !t.Partitioned:
+	case hasChildTables && !t.Partitioned:
 		return nil, notATable("a table whose rows are partly in other tables that inherit from it")
 	}
 	return t, nil
@@ -168,12 +174,14 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 		if c.Default != nil { // Keep the default as text, which the column's type will interpret.
 			written := fmt.Sprint(c.Default)
 			c.Default = written
-			if _, err := strconv.ParseInt(written, 10, 64); err != nil && slices.Contains([]string{"int2", "int4", "int8"}, c.DatabaseType) {
+			integerColumn := slices.Contains([]string{"int2", "int4", "int8"}, c.DatabaseType)
+			if _, err := strconv.ParseInt(written, 10, 64); err != nil && integerColumn {
 				c.Default = nil // the column would round a default such as 0.5
 			}
 		}
 		c.Opaque = !postgresJDBC(&c, r.text(2), r.text(3))
-		if r.text(5) != "0" {
+		isDomain := r.text(5) != "0"
+		if isDomain {
 			c.JDBCType = schema.JDBCDistinct
 		}
 		if r.err != nil {
@@ -196,7 +204,8 @@ func unknownType(t *schema.Table, c schema.Column) []schema.Hazard {
 		Remedy: "move the column into a table of its own, or change the table outside global transactions",
 	}
 	if t.IsKey(c.Name) {
-		h.Insert, h.Update = true, true
+		h.Insert = true
+		h.Update = true
 		return []schema.Hazard{h}
 	}
 	update := h

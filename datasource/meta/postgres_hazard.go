@@ -20,7 +20,11 @@ const (
 
 // postgresRules maps the event type of a rewrite rule (pg_rewrite.ev_type) to the statements that the rule makes
 // unsafe.
-var postgresRules = map[string]schema.Hazard{"2": {Update: true}, "3": {Insert: true, Delete: true}, "4": {Insert: true, Delete: true}}
+var postgresRules = map[string]schema.Hazard{
+	"2": {Update: true},               // ON UPDATE
+	"3": {Insert: true, Delete: true}, // ON INSERT
+	"4": {Insert: true, Delete: true}, // ON DELETE
+}
 
 const postgresRuleQuery = `SELECT rulename::text, ev_type::text FROM pg_catalog.pg_rewrite
 	WHERE ev_class = $1::text::oid AND ev_enabled <> 'D' ORDER BY 1`
@@ -104,11 +108,18 @@ func postgresTrigger(t *schema.Table, r *record) trigger {
 	written := r.text(4)
 	source := r.text(5)
 	args := r.text(7)
+	library := r.text(6)
+	deferrable := r.text(8) == "true"
+	immutableFunctions := r.text(9)
+	callsOtherFunctions := r.text(10) == "true"
 	found := trigger{Trigger: schema.Trigger{
 		Name: r.text(0), Insert: kind&triggerInsert != 0, Update: kind&triggerUpdate != 0, Delete: kind&triggerDelete != 0,
 	}}
-	always := r.text(2) == "true" && (when == "" || asksForChange(when)) &&
-		kind&^(triggerInsert|triggerUpdate) == triggerRow|triggerBefore
+	firesForAllRows := r.text(2) == "true" && (when == "" || asksForChange(when))
+	beforeEachWrittenRow := kind&^(triggerInsert|triggerUpdate) == triggerRow|triggerBefore
+	always := firesForAllRows && beforeEachWrittenRow
+
+	// Choose the text to analyze. The word "unknown" is not on the allowlist, so it makes the trigger non-local.
 	text := "unknown"
 	switch {
 	case written == "plpgsql":
@@ -121,12 +132,12 @@ func postgresTrigger(t *schema.Table, r *record) trigger {
 		text = ""
 	}
 	l := *postgresLanguage
-	l.calls = slices.Concat(l.calls, strings.Fields(r.text(9)))
+	l.calls = slices.Concat(l.calls, strings.Fields(immutableFunctions))
 	b, sure := newBody(&l, text+"\n"+when)
 	found.analyze(b, t, always)
 	// A deferred trigger does not count as row-local, because it runs at COMMIT, where a trial undo cannot test it.
-	found.Local = found.Local && sure && r.text(8) != "true" && r.text(10) != "true"
-	if stamps := stampOf(written, source, r.text(6), args); always && stamps != nil {
+	found.Local = found.Local && sure && !deferrable && !callsOtherFunctions
+	if stamps := stampOf(written, source, library, args); always && stamps != nil {
 		found.stamps = stamps
 		found.onlyStamps = true
 	}
@@ -139,8 +150,10 @@ func stampOf(language, source, library, args string) []string {
 	if language == "plpgsql" {
 		return postgresStamp(source)
 	}
-	column, ended := strings.CutSuffix(args, `\000`)
-	if language == "c" && source == "moddatetime" && library == "$libdir/moddatetime" && ended && !strings.Contains(column, `\`) {
+	isModdatetime := language == "c" && source == "moddatetime" && library == "$libdir/moddatetime"
+	// Each argument ends with an escaped zero byte. The only argument of moddatetime is the column.
+	column, terminated := strings.CutSuffix(args, `\000`)
+	if isModdatetime && terminated && !strings.Contains(column, `\`) {
 		return []string{column}
 	}
 	return nil

@@ -9,8 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// policyCommands maps the letters in pg_policy.polcmd to the commands to which a policy applies.
-var policyCommands = map[string]string{"r": "SELECT", "a": "INSERT", "w": "UPDATE", "d": "DELETE"}
+// The letters by which pg_policy.polcmd names the command to which a policy applies.
+const (
+	policySelect = "r"
+	policyInsert = "a"
+	policyUpdate = "w"
+	policyDelete = "d"
+)
+
+// policyCommands maps these letters to the names of the commands.
+var policyCommands = map[string]string{policySelect: "SELECT", policyInsert: "INSERT", policyUpdate: "UPDATE", policyDelete: "DELETE"}
 
 // postgresPolicyQuery returns no rows unless row-level security is active for the user. For each policy that applies to
 // the user, it returns the name, the command, whether the policy is permissive, all its code including called
@@ -29,9 +37,13 @@ const postgresPolicyQuery = `SELECT p.polname::text, COALESCE(p.polcmd, '')::tex
 // problem that would prevent that.
 func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, postgresPolicyQuery, postgresOID(t))
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return err
 	}
+	if len(rows) == 0 {
+		return nil
+	}
+
 	const remedy = "use a role with BYPASSRLS for this data source, or change the table outside global transactions"
 	t.Policies = true
 	allowed := map[string]bool{}
@@ -39,9 +51,12 @@ func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error 
 		permissive bool
 		text       string
 	}
-	using, check := map[string]map[condition]bool{}, map[string]map[condition]bool{} // by command
+	// using and check hold the sets of USING and WITH CHECK conditions, by the letter of the command.
+	using := map[string]map[condition]bool{}
+	check := map[string]map[condition]bool{}
 	for letter := range policyCommands {
-		using[letter], check[letter] = map[condition]bool{}, map[condition]bool{}
+		using[letter] = map[condition]bool{}
+		check[letter] = map[condition]bool{}
 	}
 	for _, row := range rows {
 		r := record{values: row}
@@ -55,7 +70,8 @@ func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error 
 		for letter := range policyCommands {
 			if command == "*" || command == letter {
 				allowed[letter] = allowed[letter] || permissive
-				using[letter][condition{permissive, r.text(4)}], check[letter][condition{permissive, r.text(5)}] = true, true
+				using[letter][condition{permissive, r.text(4)}] = true
+				check[letter][condition{permissive, r.text(5)}] = true
 			}
 		}
 		if computesSetting(text) {
@@ -66,14 +82,21 @@ func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error 
 			})
 		}
 	}
+
 	// The SELECT policies need no check, because they have already admitted the rows of both images. The UPDATE
 	// policies also matter for inserts and deletes, because a rollback locks rows under them.
-	t.OneWayUpdates = !maps.Equal(using["w"], check["w"])
-	t.OneWayRows = !maps.Equal(check["a"], using["d"]) || !maps.Equal(check["a"], using["w"])
-	for _, need := range []struct {
+	t.OneWayUpdates = !maps.Equal(using[policyUpdate], check[policyUpdate])
+	t.OneWayRows = !maps.Equal(check[policyInsert], using[policyDelete]) || !maps.Equal(check[policyInsert], using[policyUpdate])
+
+	// To undo a change, a rollback needs a permissive policy for each of these commands.
+	undoNeeds := []struct {
 		letters, change string
 		hazard          schema.Hazard
-	}{{"rwd", afterInsert, schema.Hazard{Insert: true}}, {"raw", afterDelete, schema.Hazard{Delete: true}}} {
+	}{
+		{policySelect + policyUpdate + policyDelete, afterInsert, schema.Hazard{Insert: true}},
+		{policySelect + policyInsert + policyUpdate, afterDelete, schema.Hazard{Delete: true}},
+	}
+	for _, need := range undoNeeds {
 		for _, letter := range strings.Split(need.letters, "") {
 			if !allowed[letter] {
 				h := need.hazard

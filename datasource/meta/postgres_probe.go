@@ -121,7 +121,8 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 		prepared: newPreparedCheck(quoted, oid, otherParts, from, ofSession),
 		snapshot: func(rows [][]any) bool {
 			r := firstRow(rows)
-			return r.text(1) == oid && !strings.HasPrefix(r.text(2), "read ")
+			resolvedOID, isolation := r.text(1), r.text(2)
+			return resolvedOID == oid && !strings.HasPrefix(isolation, "read ") // neither READ COMMITTED nor READ UNCOMMITTED
 		},
 		pin: func(conn Queryer, t *schema.Table) Queryer {
 			return renaming{conn, quoted, t.Quoted(schema.PostgreSQL)}

@@ -51,9 +51,14 @@ func Sequences(ctx context.Context, conn Queryer, table string) ([]schema.Hazard
 		FROM pg_catalog.pg_attrdef AS a JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_attrdef'::regclass AND d.objid = a.oid
 		JOIN pg_catalog.pg_class AS s ON s.oid = d.refobjid AND d.refclassid = 'pg_class'::regclass
 		WHERE a.adrelid = to_regclass($1)::oid AND CASE s.relkind WHEN 'S' THEN NOT has_sequence_privilege(s.oid, 'USAGE, UPDATE') ELSE false END`, table)
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return nil, err
 	}
+	if len(rows) == 0 {
+		return nil, nil
+	}
 	r := record{values: rows[0]}
-	return []schema.Hazard{denied(r.text(0), "USAGE", "SEQUENCE "+r.text(1), "any change", schema.Hazard{Insert: true, Update: true, Delete: true})}, r.err
+	user, sequence := r.text(0), r.text(1)
+	hazard := denied(user, "USAGE", "SEQUENCE "+sequence, "any change", schema.Hazard{Insert: true, Update: true, Delete: true})
+	return []schema.Hazard{hazard}, r.err
 }

@@ -63,7 +63,8 @@ func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error 
 		names = settingNames(code)
 		if used[t.Name] {
 			// A policy that reads its own table may forbid the inverse of a change because of that change.
-			t.OneWayUpdates, t.OneWayRows = true, true
+			t.OneWayUpdates = true
+			t.OneWayRows = true
 		}
 	}
 	if len(t.Triggers) > 0 {
@@ -91,8 +92,10 @@ func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error 
 //
 // used has an entry for each name found. The entry is false if the name appears only as a qualifier, like t in t.id.
 func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Table) (code string, used map[string]bool, err error) {
-	used, texts := map[string]bool{}, map[string]bool{}
-	for arg := postgresOID(t); ; query, arg = postgresNamedCode, jsonList(slices.Collect(maps.Keys(used))) {
+	used = map[string]bool{}
+	texts := map[string]bool{}
+	arg := postgresOID(t)
+	for {
 		rows, err := conn.Query(ctx, query, arg)
 		if err != nil {
 			return "", nil, err
@@ -101,14 +104,20 @@ func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Ta
 		for _, row := range rows {
 			text := (&record{values: row}).text(0)
 			texts[text] = true
-			for _, m := range slices.Concat(identifier.FindAllStringSubmatch(strings.ToLower(text), -1), quotedIdentifier.FindAllStringSubmatch(text, -1)) {
-				name := strings.ReplaceAll(m[1], `""`, `"`)
-				used[name] = used[name] || m[2] == ""
+			unquoted := identifier.FindAllStringSubmatch(strings.ToLower(text), -1)
+			quoted := quotedIdentifier.FindAllStringSubmatch(text, -1)
+			for _, match := range slices.Concat(unquoted, quoted) {
+				name := strings.ReplaceAll(match[1], `""`, `"`)
+				isQualifier := match[2] != ""
+				used[name] = used[name] || !isQualifier
 			}
 		}
 		if len(used) == known {
 			return strings.Join(slices.Sorted(maps.Keys(texts)), "\n"), used, nil
 		}
+		// New names have appeared, so read the definitions of all names in the next round.
+		query = postgresNamedCode
+		arg = jsonList(slices.Collect(maps.Keys(used)))
 	}
 }
 

@@ -16,8 +16,8 @@ func postgresStamp(text string) (columns []string) {
 		return nil
 	}
 	if b.take("declare") { // a copy of the row, as in the functions that Hasura generates
-		copied, ok := b.name()
-		if !ok || copied == "new" || copied == "old" || !b.takes("record ; begin") || !b.take(copied) || !b.oneOf(":=", "=") || !b.takes("new ;") {
+		copied, ok := b.takeRowCopy()
+		if !ok {
 			return nil
 		}
 		b.row = copied
@@ -35,13 +35,30 @@ func postgresStamp(text string) (columns []string) {
 		}
 		columns = append(columns, column)
 	}
-	if asks && !b.takes("end if ;") || !b.take("return", b.row, ";", "end") {
+	if asks && !b.takes("end if ;") {
 		return nil
 	}
-	if b.take(";"); len(b.rest) > 0 {
+	if !b.take("return", b.row, ";", "end") {
+		return nil
+	}
+	b.take(";") // optional
+	if len(b.rest) > 0 {
 		return nil
 	}
 	return columns
+}
+
+// takeRowCopy consumes the declaration and initialization of a copy of NEW, and returns the name of the variable.
+// An example is "_new record; BEGIN _new := NEW;".
+func (b *body) takeRowCopy() (variable string, ok bool) {
+	variable, ok = b.name()
+	if !ok || variable == "new" || variable == "old" {
+		return "", false
+	}
+	if !b.takes("record ; begin") {
+		return "", false
+	}
+	return variable, b.take(variable) && b.oneOf(":=", "=") && b.takes("new ;")
 }
 
 // postgresClock consumes an expression for the current time that does not depend on the row.

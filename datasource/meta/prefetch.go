@@ -93,7 +93,8 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 	queries := make([]string, len(batch))
 	args := make([][]any, len(batch))
 	for i, r := range batch {
-		queries[i], args[i] = r.sql, r.args
+		queries[i] = r.sql
+		args[i] = r.args
 	}
 	answers, err := p.conn.(batcher).QueryBatch(ctx, queries, args)
 	if !errors.Is(err, errors.ErrUnsupported) && unlessRefused(err) != nil {

@@ -29,10 +29,17 @@ const (
 // NeedOf returns the Need of a statement on t. deletes says whether the statement may delete rows, and assigned lists
 // the columns that it updates in existing rows.
 func NeedOf(t *schema.Table, deletes bool, assigned []string) Need {
-	if deletes || len(assigned) > 0 && slices.ContainsFunc(t.Columns, func(c schema.Column) bool {
-		return (c.Generated || c.OnUpdate || named(assigned, c.Name)) && referable(t, c.Name)
-	}) {
+	if deletes {
 		return NeedReferences
+	}
+	if len(assigned) == 0 {
+		return NeedTable
+	}
+	for _, c := range t.Columns {
+		mayChange := c.Generated || c.OnUpdate || named(assigned, c.Name)
+		if mayChange && referable(t, c.Name) {
+			return NeedReferences
+		}
 	}
 	return NeedTable
 }
@@ -203,10 +210,11 @@ func (c *Cache) CurrentIn(ctx context.Context, conn Queryer, path, schemaName, t
 			}
 			return nil, fmt.Errorf("check the schema of table %s: %w", table, err)
 		}
-		switch fresh, err := c.Confirm(ctx, conn, t, p, answers); {
-		case err != nil:
+		fresh, err := c.Confirm(ctx, conn, t, p, answers)
+		if err != nil {
 			return nil, err
-		case fresh:
+		}
+		if fresh {
 			return t, nil
 		}
 	}

@@ -54,8 +54,13 @@ var mayQuery = regexp.MustCompile(`(?is)^$|\b(SELECT|PERFORM)\b.*\bFROM\b|\b(EXE
 
 // FunctionReads reports whether a stored function may read tables, either directly or by calling other functions.
 func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (bool, error) {
-	for i, calls := 0, []sqlparse.Call{call}; i < len(calls) && catalogues[d].bodies != ""; i++ {
-		rows, err := conn.Query(ctx, catalogues[d].bodies, calls[i].Schema, calls[i].Name)
+	query := catalogues[d].bodies
+	if query == "" {
+		return false, nil
+	}
+	calls := []sqlparse.Call{call} // grows as the loop finds further calls
+	for i := 0; i < len(calls); i++ {
+		rows, err := conn.Query(ctx, query, calls[i].Schema, calls[i].Name)
 		if err != nil {
 			return false, err
 		}

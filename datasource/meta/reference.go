@@ -67,7 +67,8 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 		if to == "" && len(k.To) < len(t.PrimaryKey) {
 			to = t.PrimaryKey[len(k.To)]
 		}
-		k.Columns, k.To = append(k.Columns, column), append(k.To, to)
+		k.Columns = append(k.Columns, column)
+		k.To = append(k.To, to)
 		k.Policies = k.Policies || hidden == "policies"
 		k.Unreadable = k.Unreadable || hidden == "privileges"
 	}

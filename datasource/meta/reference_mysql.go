@@ -96,12 +96,14 @@ func mysqlForeignKeys(rows [][]any) (keys []mysqlForeignKey, _ error) {
 			keys = append(keys, mysqlForeignKey{Reference: schema.Reference{Schema: r.text(4), Table: r.text(5)}, name: r.text(3), id: id})
 			last = id
 		}
-		column, to := r.text(6), r.text(7)
+		column := r.text(6)
+		to := r.text(7)
 		if r.err != nil {
 			return nil, r.err
 		}
 		key := &keys[len(keys)-1]
-		key.Columns, key.To = append(key.Columns, column), append(key.To, to)
+		key.Columns = append(key.Columns, column)
+		key.To = append(key.To, to)
 	}
 	return keys, nil
 }
@@ -112,7 +114,10 @@ const showWarnings = "SHOW WARNINGS"
 // 5.7 skip the tables that DDL has locked, and issue a warning. mysqlScan then retries the query briefly and merges the
 // results. complete is true if every table was included in at least one result.
 func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (all [][]any, whole bool, _ error) {
-	const tableSkipped, attempts = "1684", 5
+	const (
+		tableSkipped = "1684" // the code of the warning
+		attempts     = 5
+	)
 	seen := map[string]bool{}
 	skips := map[string]int{}
 	for attempt := 1; ; attempt++ {
@@ -121,8 +126,10 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 			return nil, false, err
 		}
 		for i, row := range rows {
-			if id := digest(rows[i : i+1]); attempt == 1 || !seen[id] {
-				all, seen[id] = append(all, row), true
+			id := digest(rows[i : i+1])
+			if attempt == 1 || !seen[id] {
+				all = append(all, row)
+				seen[id] = true
 			}
 		}
 
@@ -165,13 +172,17 @@ func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForei
 	}
 	var unlisted, hidden, acting []*mysqlForeignKey
 	for i := range keys {
-		if k, r := &keys[i], all[keys[i].id]; r != nil {
-			k.OnDelete, k.OnUpdate = action(r.text(3)), action(r.text(4))
-			k.known = r.err == nil
-		} else {
+		k := &keys[i]
+		r := all[k.id]
+		if r == nil {
 			unlisted = append(unlisted, k)
+			continue
 		}
+		k.OnDelete = action(r.text(3))
+		k.OnUpdate = action(r.text(4))
+		k.known = r.err == nil
 	}
+
 	err := askAbout(ctx, conn, unlisted, (*mysqlForeignKey).rulesQuery, func(k *mysqlForeignKey, rows [][]any) {
 		if len(rows) == 0 {
 			// MariaDB shows the rules in information_schema only to users who may write to the whole database.
@@ -179,7 +190,8 @@ func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForei
 			return
 		}
 		r := firstRow(rows)
-		k.OnDelete, k.OnUpdate = action(r.text(0)), action(r.text(1))
+		k.OnDelete = action(r.text(0))
+		k.OnUpdate = action(r.text(1))
 		k.known = r.err == nil
 	})
 	if err != nil {
@@ -209,10 +221,12 @@ func askAbout(ctx context.Context, conn *prefetcher, keys []*mysqlForeignKey, qu
 		conn.expect(query(k))
 	}
 	for _, k := range keys {
-		if rows, err := query(k).run(ctx, conn); err == nil {
-			use(k, rows)
-		} else if unlessHidden(err) != nil {
+		rows, err := query(k).run(ctx, conn)
+		if unlessHidden(err) != nil {
 			return err
+		}
+		if err == nil {
+			use(k, rows)
 		}
 	}
 	return nil
@@ -235,8 +249,20 @@ func (k *mysqlForeignKey) rowsQuery() request {
 // unlessHidden returns nil if err says that the user may not read a table, or that no table has that name. It returns
 // other errors unchanged.
 func unlessHidden(err error) error {
+	const (
+		databaseAccessDenied = 1044
+		unknownDatabase      = 1049
+		wrongTableName       = 1103
+		tableAccessDenied    = 1142
+		columnAccessDenied   = 1143
+		noSuchTable          = 1146
+	)
 	var refusal *mysql.MySQLError
-	if errors.As(err, &refusal) && slices.Contains([]uint16{1044, 1049, 1103, 1142, 1143, 1146}, refusal.Number) {
+	if !errors.As(err, &refusal) {
+		return err
+	}
+	switch refusal.Number {
+	case databaseAccessDenied, unknownDatabase, wrongTableName, tableAccessDenied, columnAccessDenied, noSuchTable:
 		return nil
 	}
 	return err
@@ -255,7 +281,9 @@ func (k *mysqlForeignKey) parseRules(definition string) (found bool) {
 			// Give up if the line cannot be parsed, or if two keys have names that look the same in this character set.
 			return false
 		}
-		k.OnDelete, k.OnUpdate, found = action(rules[1]), action(rules[2]), true
+		k.OnDelete = action(rules[1])
+		k.OnUpdate = action(rules[2])
+		found = true
 	}
 	return found
 }

@@ -46,7 +46,8 @@ func sqliteTable(ctx context.Context, conn Queryer, n name) (*schema.Table, erro
 		return nil, noTable()
 	}
 	r := record{values: rows[0]}
-	home, kind := r.text(0), r.text(2)
+	home := r.text(0)
+	kind := r.text(2)
 	t := &schema.Table{Name: r.text(1)}
 	switch {
 	case r.err != nil:
@@ -127,7 +128,10 @@ func sqliteKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 			continue
 		}
 		if rowid {
-			c.AutoIncrement, c.Nullable, c.Default = true, false, nil // SQLite generates the value if it is NULL or omitted.
+			// SQLite generates the value if it is NULL or omitted.
+			c.AutoIncrement = true
+			c.Nullable = false
+			c.Default = nil
 		}
 		collation, indexed := collations[strings.ToLower(c.Name)]
 		c.CaseInsensitive = indexed && !strings.EqualFold(collation, "BINARY")

@@ -31,9 +31,12 @@ func sqliteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards 
 	var triggers []trigger
 	for _, row := range rows {
 		r := record{values: row}
-		if kind, name := r.text(0), r.text(1); kind == "trigger" {
-			triggers = append(triggers, sqliteTrigger(t, name, r.text(2)))
-		} else if clause := sqliteOnConflict.FindString(r.text(2)); clause != "" {
+		kind := r.text(0)
+		name := r.text(1)
+		definition := r.text(2)
+		if kind == "trigger" {
+			triggers = append(triggers, sqliteTrigger(t, name, definition))
+		} else if clause := sqliteOnConflict.FindString(definition); clause != "" {
 			hazards = append(hazards, schema.Hazard{
 				Insert: true, Update: true,
 				Reason: fmt.Sprintf("the table is defined with %s, so a plain statement does not only change the rows it names", strings.ToUpper(clause)),
@@ -57,10 +60,13 @@ func sqliteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards 
 func sqliteTrigger(t *schema.Table, name, text string) trigger {
 	r := trigger{Trigger: schema.Trigger{Name: name, Insert: true, Update: true, Delete: true}}
 	b, sure := newBody(sqliteLanguage, text)
+
+	// Parse the header: CREATE TRIGGER name [BEFORE | AFTER] event [OF columns] ON table [FOR EACH ROW].
 	event := slices.IndexFunc(b.rest, func(s string) bool { return s == "insert" || s == "update" || s == "delete" })
 	on := slices.Index(b.rest, "on")
-	if !sure || event < 1 || on < event || slices.Contains(b.rest[:on], "[") {
-		return r
+	foundHeader := event >= 1 && on >= event
+	if !sure || !foundHeader || slices.Contains(b.rest[:on], "[") {
+		return r // assume that the trigger fires for all events and may do anything
 	}
 	r.Insert = b.rest[event] == "insert"
 	r.Update = b.rest[event] == "update"
@@ -98,7 +104,10 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 	if table, _ := b.name(); !strings.EqualFold(table, t.Name) {
 		return nil, false
 	}
-	for last := ""; !b.take("where"); tokens = append(tokens, last) {
+
+	// Copy the SET clause, and put "new ." before each unqualified column.
+	last := ""
+	for !b.take("where") {
 		ahead := *b
 		name, _ := ahead.name()
 		if _, found := t.Column(name); found && last != "." && !ahead.take("(") {
@@ -108,22 +117,36 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 		if last == "" || last == ";" {
 			return nil, false
 		}
+		tokens = append(tokens, last)
 	}
+
+	// The WHERE clause must compare the row id or all key columns with NEW or OLD, as in "id = NEW.id".
 	var compared []string
-	for more := true; more; more = b.take("and") {
+	byRowID := false
+	for {
 		column, _ := b.name()
 		if !b.takes("= new .") && !b.takes("= old .") {
 			return nil, false
 		}
+		rowColumn, _ := b.name()
+		if !strings.EqualFold(column, rowColumn) {
+			return nil, false
+		}
 		_, declared := t.Column(column)
-		if same, _ := b.name(); !strings.EqualFold(column, same) || declared && !t.IsKey(column) {
+		if declared && !t.IsKey(column) {
 			return nil, false
 		}
 		compared = append(compared, column)
-		ok = ok || column == "rowid" && !declared
+		if column == "rowid" && !declared {
+			byRowID = true
+		}
+		if !b.take("and") {
+			break
+		}
 	}
-	ok = ok || len(t.PrimaryKey) > 0 && !slices.ContainsFunc(t.PrimaryKey, func(c string) bool { return !named(compared, c) })
-	return append(tokens, ";"), ok && b.take(";")
+	notCompared := func(column string) bool { return !named(compared, column) }
+	byPrimaryKey := len(t.PrimaryKey) > 0 && !slices.ContainsFunc(t.PrimaryKey, notCompared)
+	return append(tokens, ";"), (byRowID || byPrimaryKey) && b.take(";")
 }
 
 // sqliteClock consumes an expression for the current time.
@@ -138,6 +161,9 @@ func (b *body) sqliteClock() bool {
 	case !b.takes("datetime (") && !b.takes("date (") && !b.takes("unixepoch ("):
 		return b.oneOf("current_timestamp", "current_date")
 	}
-	b.oneOf("'now'", "'NOW'")
-	return (!b.take(",") || b.oneOf("'localtime'", "'utc'", "'subsec'")) && b.take(")")
+	b.oneOf("'now'", "'NOW'") // optional
+	if b.take(",") && !b.oneOf("'localtime'", "'utc'", "'subsec'") {
+		return false
+	}
+	return b.take(")")
 }

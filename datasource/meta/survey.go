@@ -37,7 +37,9 @@ func (s survey) Query(ctx context.Context, query string, args ...any) ([][]any, 
 		table := args[len(args)-1]
 		id := fmt.Sprint(query, others)
 		if s.answers[id] == nil {
-			all := strings.Replace(strings.Replace(query, condition, "1 = 1", 1), "FROM ", ", "+column+" FROM ", 1)
+			// Remove the condition, and append the column that it compares to the result.
+			all := strings.Replace(query, condition, "1 = 1", 1)
+			all = strings.Replace(all, "FROM ", ", "+column+" FROM ", 1)
 			rows, err := s.conn.Query(ctx, all, others...)
 			if err != nil {
 				return nil, err

@@ -36,8 +36,10 @@ func (c *Cache) acceptTriggers(t *schema.Table) {
 		return
 	}
 	trusts := func(name string) bool {
-		return name != schema.Unseen && named(c.trusted, name) ||
-			named(c.trusted, t.FullName()+"."+name) || named(c.trusted, t.FullName()+".*")
+		if name != schema.Unseen && named(c.trusted, name) {
+			return true
+		}
+		return named(c.trusted, t.FullName()+"."+name) || named(c.trusted, t.FullName()+".*")
 	}
 	local := map[string]bool{}
 	for i, r := range t.Triggers {
@@ -55,8 +57,11 @@ func (c *Cache) acceptTriggers(t *schema.Table) {
 func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazard) {
 	var onInsert []trigger
 	for _, r := range triggers {
-		if len(r.stamps) > 0 && (r.Delete || slices.ContainsFunc(r.stamps, func(c string) bool { return !isPlain(t, c) })) {
-			r.Local, r.onlyStamps = false, false
+		notPlain := func(column string) bool { return !isPlain(t, column) }
+		if len(r.stamps) > 0 && (r.Delete || slices.ContainsFunc(r.stamps, notPlain)) {
+			// These timestamps are not harmless, so treat the trigger like any other trigger.
+			r.Local = false
+			r.onlyStamps = false
 		}
 		if !r.onlyStamps {
 			t.Triggers = append(t.Triggers, r.Trigger)
@@ -106,7 +111,8 @@ func (r trigger) hazard(t *schema.Table) schema.Hazard {
 	for _, column := range r.Assigns {
 		c, _ := t.Column(column)
 		cascades := func(k schema.Reference) bool { return k.OnUpdate != schema.NoAction && named(k.To, column) }
-		if t.IsKey(column) || r.Update && (c.Opaque || slices.ContainsFunc(t.References, cascades)) {
+		updatesUntracked := r.Update && (c.Opaque || slices.ContainsFunc(t.References, cascades))
+		if t.IsKey(column) || updatesUntracked {
 			h.Trigger = ""
 			h.Reason += ": it assigns the column " + column + ", whose changes AT cannot follow"
 			h.Remedy = "assign that column in the program, or give it a default value"
@@ -144,7 +150,9 @@ func isPlain(t *schema.Table, column string) bool {
 			return false
 		}
 		for _, part := range key.Columns {
-			if in, _ := t.Column(part.Name); in.Generated || part.Name == "" && part.Folds == "" { // computed, perhaps from this column
+			indexed, _ := t.Column(part.Name)
+			isExpression := part.Name == "" && part.Folds == ""
+			if indexed.Generated || isExpression { // computed, perhaps from this column
 				return false
 			}
 			if strings.EqualFold(part.Name, column) || strings.EqualFold(part.Folds, column) {

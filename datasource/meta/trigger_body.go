@@ -58,9 +58,16 @@ func newBody(l *language, text string) (b *body, sure bool) {
 		case token == "'" || token == `"` || token == "`": // a quote that bodyToken could not pair
 			sure = false
 		case strings.HasPrefix(token, "--"):
-			sure = sure && !strings.Contains(token, "\r") && (!l.blanksCount || blankComment.MatchString(token))
+			isComment := !l.blanksCount || blankComment.MatchString(token)
+			if !isComment || strings.Contains(token, "\r") {
+				sure = false
+			}
 		case strings.HasPrefix(token, "/*"): // some comments are executed, and some can be nested
-			sure = sure && token[2] != '!' && !strings.HasPrefix(token, "/*M!") && !strings.Contains(token[2:], "/*")
+			executed := token[2] == '!' || strings.HasPrefix(token, "/*M!")
+			nested := strings.Contains(token[2:], "/*")
+			if executed || nested {
+				sure = false
+			}
 		case !bodyWord.MatchString(token):
 			b.rest = append(b.rest, token)
 		case l.blanksCount && strings.HasPrefix(text, "("):
@@ -103,7 +110,8 @@ func (b *body) name() (string, bool) {
 	if len(b.rest) == 0 {
 		return "", false
 	}
-	token, quote := b.rest[0], b.rest[0][:1]
+	token := b.rest[0]
+	quote := token[:1]
 	switch {
 	case bodyWord.MatchString(token): // an unquoted name
 	case strings.Contains(b.quotes, quote):

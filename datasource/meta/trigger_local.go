@@ -34,27 +34,41 @@ var beforeStatement = strings.Fields("; , begin then else loop set")
 // only if the trigger fires for every row that is written. Otherwise no assignment counts as a timestamp that is always
 // set.
 func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
-	r.Local, r.ReadOnly = true, b.sure && (slices.Contains(b.rest, "begin") || slices.Contains(b.rest, "new"))
+	r.Local = true
+	r.ReadOnly = b.sure && (slices.Contains(b.rest, "begin") || slices.Contains(b.rest, "new"))
 	variables := b.variables()
-	depth, parentheses := 0, 0
-	for last := ";"; len(b.rest) > 0; {
-		if ahead := *b; parentheses == 0 && slices.Contains(beforeStatement, last) {
+	depth := 0       // the number of open IF and CASE blocks
+	parentheses := 0 // the number of open parentheses
+	last := ";"      // the previous token
+	for len(b.rest) > 0 {
+		// Record an assignment to a column. Skip it entirely if it always sets the current time.
+		if parentheses == 0 && slices.Contains(beforeStatement, last) {
+			ahead := *b
 			if column, ok := ahead.target(); ok {
 				r.Assigns = append(r.Assigns, column)
-				if always && depth == 0 && b.clock(&ahead) && (len(ahead.rest) == 0 || ahead.oneOf(";", ",")) {
+				unconditional := always && depth == 0
+				if unconditional && b.clock(&ahead) && ahead.takeAssignmentEnd() {
 					r.stamps = append(r.stamps, column)
 					b.rest = ahead.rest
 					continue
 				}
 			}
 		}
+
+		// Check the next token against the allowlists.
 		token := b.rest[0]
+		word := strings.TrimSuffix(token, "(")
 		if !b.local(t, variables) {
+			r.Local = false
 			called := strings.HasSuffix(token, "(") || len(b.rest) > 0 && b.rest[0] == "("
-			r.Local, r.ReadOnly = false, r.ReadOnly && (slices.Contains(readingCalls, strings.TrimSuffix(token, "(")) ||
-				!called && !slices.Contains(writingWords, token))
+			mayWrite := called || slices.Contains(writingWords, token)
+			if mayWrite && !slices.Contains(readingCalls, word) {
+				r.ReadOnly = false
+			}
 		}
-		switch word := strings.TrimSuffix(token, "("); {
+
+		// Track the nesting, and whether later statements are certain to run.
+		switch {
 		case (word == "if" || word == "case") && last != "end":
 			depth++
 		case word == "end":
@@ -74,6 +88,11 @@ func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 	}
 }
 
+// takeAssignmentEnd reports whether an assignment ends here, and consumes the semicolon or comma if there is one.
+func (b *body) takeAssignmentEnd() bool {
+	return len(b.rest) == 0 || b.oneOf(";", ",")
+}
+
 // local consumes at least one token, and reports whether the consumed tokens are allowed in a row-local trigger.
 func (b *body) local(t *schema.Table, variables []string) bool {
 	if b.take("new", ".") || b.take("old", ".") {
@@ -88,14 +107,19 @@ func (b *body) local(t *schema.Table, variables []string) bool {
 	if b.takes("distinct from") {
 		return true
 	}
+
 	token := b.next()
-	word, called := token, len(b.rest) > 0 && b.rest[0] == "(" && (token[0] == '"' || bodyWord.MatchString(token))
-	if token != "(" && strings.HasSuffix(token, "(") {
+	word := token
+	beforeParenthesis := len(b.rest) > 0 && b.rest[0] == "("
+	called := beforeParenthesis && (token[0] == '"' || bodyWord.MatchString(token))
+	if token != "(" && strings.HasSuffix(token, "(") { // in MySQL, the parenthesis is part of a function's token
 		word = token[:len(token)-1]
 		called = true
 	}
+	doubleQuotedString := token[0] == '"' && !strings.Contains(b.quotes, `"`) && !called
 	switch {
-	case token[0] == '\'', token[0] == '"' && !strings.Contains(b.quotes, `"`) && !called:
+	case token[0] == '\'', doubleQuotedString:
+		// A string is allowed unless the database may interpret it as the current time or date.
 		return !named([]string{"now", "today", "tomorrow", "yesterday"}, token[1:len(token)-1])
 	case word == "replace": // REPLACE is a function, but also a statement
 		return called
@@ -110,7 +134,9 @@ func (b *body) local(t *schema.Table, variables []string) bool {
 func (b *body) variables() (names []string) {
 	begin := slices.Index(b.rest, "begin")
 	for i := 1; i < len(b.rest); i++ {
-		if b.rest[i-1] == "declare" || b.rest[i-1] == ";" && i < begin {
+		afterDeclare := b.rest[i-1] == "declare"
+		furtherDeclaration := b.rest[i-1] == ";" && i < begin
+		if afterDeclare || furtherDeclaration {
 			names = append(names, b.rest[i])
 		}
 	}

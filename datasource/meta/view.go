@@ -14,8 +14,11 @@ func ViewQuery(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, 
 		return "", nil
 	}
 	rows, err := read(ctx, conn, name{schema: schemaName, table: view})
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return "", err
+	}
+	if len(rows) == 0 {
+		return "", nil
 	}
 	r := record{values: rows[0]}
 	return r.text(0), r.err

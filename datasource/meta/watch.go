@@ -122,7 +122,9 @@ func (o *observation) answer(ctx context.Context, s *indicator) (string, error) 
 	if err != nil {
 		return "", err
 	}
-	o.queries, o.answers = append(slices.Clip(o.queries), s.query), append(slices.Clip(o.answers), rows)
+	// Clip the slices so that append copies them, because other observations share them.
+	o.queries = append(slices.Clip(o.queries), s.query)
+	o.answers = append(slices.Clip(o.answers), rows)
 	return s.digest(rows), nil
 }
 
@@ -186,11 +188,19 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 		indicators = indicators[1:] // the prepared check replaces the first indicator
 	}
 	for _, s := range indicators {
-		if s.need > o.need || s.among(o.queries) < 0 && w.held(s, 1) {
+		if s.need > o.need {
 			continue
 		}
-		if same, err := o.agrees(ctx, t, s); !same || err != nil {
+		omitted := s.among(o.queries) < 0
+		if omitted && w.held(s, 1) {
+			continue
+		}
+		same, err := o.agrees(ctx, t, s)
+		if err != nil {
 			return false, err
+		}
+		if !same {
+			return false, nil
 		}
 	}
 	if analysis != "" && !proven && !w.fromSnapshot(o) {
@@ -226,13 +236,16 @@ func (w *watch) adopt(o observation) {
 // sessions with different settings would keep invalidating each other's reads of the table.
 func (w *watch) inherit(former *watch) {
 	for i, s := range w.indicators[:min(len(w.indicators), len(former.indicators))] {
-		if f := former.indicators[i]; f != s && f.query == s.query {
-			f.mu.Lock()
-			answers := slices.Clone(f.answers[max(0, len(f.answers)-maxAnswers+2):]) // leave room for the newest results
-			f.mu.Unlock()
-			for _, answer := range answers {
-				s.accept(answer)
-			}
+		f := former.indicators[i]
+		if f == s || f.query != s.query {
+			continue
+		}
+		const inherited = maxAnswers - 2 // leave room for the newest results
+		f.mu.Lock()
+		answers := slices.Clone(f.answers[max(0, len(f.answers)-inherited):])
+		f.mu.Unlock()
+		for _, answer := range answers {
+			s.accept(answer)
 		}
 	}
 }
@@ -255,9 +268,13 @@ func (s *indicator) check(ctx context.Context, t *schema.Table, o observation, a
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	if s.accepts(answer) || s.verifiedAt.Load().After(o.at) || s.budget.spent() {
+	if s.accepts(answer) || s.verifiedAt.Load().After(o.at) { // another caller has verified the table in the meantime
 		return true, nil
 	}
+	if s.budget.spent() {
+		return true, nil
+	}
+
 	began := time.Now()
 	same, err := s.verify(ctx, o.conn, t)
 	s.budget.spend(time.Since(began))
@@ -329,5 +346,6 @@ func (b *budget) spend(d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// Cap the charge, because a check that was stalled has not done that much work.
-	b.repaid = time.Now().Add(max(0, time.Until(b.repaid)) + budgetShare*min(d, longestRead/2))
+	charge := budgetShare * min(d, longestRead/2)
+	b.repaid = time.Now().Add(max(0, time.Until(b.repaid)) + charge)
 }

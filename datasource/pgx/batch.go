@@ -36,11 +36,13 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 		if err != nil {
 			return nil, err
 		}
-		scope = cmp.Or(scope, own)
+		scope = cmp.Or(scope, own) // keep the first scope that is not zero
 	}
+
 	results := &connBatch{conn: c}
 	// pgx does not expose whether a batch begins a transaction, except through the Tx method of its results.
-	switch begins := pgx.FailedBatchResults(b, nil).Tx() != nil; {
+	begins := pgx.FailedBatchResults(b, nil).Tx() != nil
+	switch {
 	case co.conn == nil:
 		err = errReleased
 	case begins && c.tx != nil:
@@ -52,11 +54,12 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 	case begins:
 		results.BatchResults = co.conn.SendBatch(ctx, b)
 		results.tx, err = c.begin(ctx, exec.TxOptions{Native: results.BatchResults.Tx()})
-		if err == nil {
-			// The batch has already run statements without row images. Report that to the executor, so that the local
-			// transaction cannot join a global transaction later.
-			_, err = co.exec.Enter(ctx, "")
+		if err != nil {
+			return results, err
 		}
+		// The batch has already run statements without row images. Report that to the executor, so that the local
+		// transaction cannot join a global transaction later.
+		_, err = co.exec.Enter(ctx, "")
 	default:
 		results.BatchResults = co.conn.SendBatch(ctx, b)
 	}
@@ -164,8 +167,9 @@ type bufferedBatch struct {
 // closeRows closes the result that was returned last, and returns the first error so far.
 func (b *bufferedBatch) closeRows() error {
 	if b.read > 0 {
-		b.results[b.read-1].Close()
-		b.err = cmp.Or(b.err, b.results[b.read-1].Err())
+		last := b.results[b.read-1]
+		last.Close()
+		b.err = cmp.Or(b.err, last.Err())
 	}
 	return b.err
 }

@@ -50,7 +50,8 @@ func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 		for i := range row {
 			row[i] = bytes.Clone(rows.RawValues()[i])
 		}
-		b.rest, result.Extra = append(b.rest, row), append(result.Extra, own)
+		b.rest = append(b.rest, row)
+		result.Extra = append(result.Extra, own)
 	}
 	b.tag = rows.CommandTag()
 	result.Rows = b
@@ -60,7 +61,8 @@ func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 // plainValues decodes the columns of the current row, starting at index first, to the basic types of database/sql. It
 // is used for the columns that AT reads for itself.
 func plainValues(rows pgx.Rows, first int) (values []any, err error) {
-	fields, types := rows.FieldDescriptions()[first:], rows.TypeMap()
+	fields := rows.FieldDescriptions()[first:]
+	types := rows.TypeMap()
 	values = make([]any, len(fields))
 	for i, raw := range rows.RawValues()[first:] {
 		if raw == nil {
@@ -89,7 +91,8 @@ func (c *Conn) rowsOf(result exec.Result) pgx.Rows {
 	if !ok {
 		rows = &bufferedRows{}
 	}
-	rows.types, rows.tag = c.checkout.conn.TypeMap(), commandTag(result)
+	rows.types = c.checkout.conn.TypeMap()
+	rows.tag = commandTag(result)
 	return rows
 }
 
@@ -131,7 +134,12 @@ func (b *bufferedRows) Filter(keep func(int) bool) {
 	b.rest = kept
 }
 
-func (b *bufferedRows) Close()                                       { b.closed, b.current, b.rest = true, nil, nil }
+func (b *bufferedRows) Close() {
+	b.closed = true
+	b.current = nil
+	b.rest = nil
+}
+
 func (b *bufferedRows) Err() error                                   { return b.err }
 func (b *bufferedRows) CommandTag() pgconn.CommandTag                { return b.tag }
 func (b *bufferedRows) FieldDescriptions() []pgconn.FieldDescription { return b.fields }

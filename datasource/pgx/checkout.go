@@ -19,6 +19,12 @@ import (
 // sessionKey is the key under which a connection's CustomData holds its session.
 const sessionKey = "github.com/qiao-tx/qiao"
 
+// Transaction states of a connection, as pgconn.PgConn.TxStatus reports them.
+const (
+	txStatusIdle   = 'I' // not in a transaction
+	txStatusFailed = 'E' // in a transaction that an error has aborted
+)
+
 var errReleased = fmt.Errorf("%w: it has returned to the pool", pgconn.ErrConnClosed)
 
 // session holds the state that belongs to a physical connection and outlives a checkout. It is stored in the
@@ -84,16 +90,18 @@ func (co *checkout) acquire(ctx context.Context, xid string) error {
 	}
 	return co.pool.source.Side.Budget().Displace(ctx, func() error {
 		pooled, err := co.pool.inner.Acquire(ctx)
-		if err == nil {
-			co.attach(pooled)
+		if err != nil {
+			return err
 		}
-		return err
+		co.attach(pooled)
+		return nil
 	})
 }
 
 // attach makes pooled the checkout's connection, and passes the connection's cached session state to the executor.
 func (co *checkout) attach(pooled *pgxpool.Conn) {
-	co.pooled, co.conn = pooled, pooled.Conn()
+	co.pooled = pooled
+	co.conn = pooled.Conn()
 	data := co.conn.PgConn().CustomData()
 	co.session, _ = data[sessionKey].(*session)
 	if co.session == nil {
@@ -168,14 +176,18 @@ func (co *checkout) textOf(ctx context.Context, sql string, ask bool) (string, e
 	if known {
 		return text, nil
 	}
-	if !ask || strings.ContainsAny(sql, " \t\n") || co.conn.PgConn().TxStatus() == 'E' {
+	if !ask || strings.ContainsAny(sql, " \t\n") { // text with whitespace is taken to be SQL, not a name
+		return sql, nil
+	}
+	if co.conn.PgConn().TxStatus() == txStatusFailed { // the server would reject the query
 		return sql, nil
 	}
 	const query = "SELECT statement FROM pg_catalog.pg_prepared_statements WHERE name = $1 AND NOT from_sql"
-	switch err := co.conn.QueryRow(ctx, query, sql).Scan(&text); {
-	case errors.Is(err, pgx.ErrNoRows):
+	err := co.conn.QueryRow(ctx, query, sql).Scan(&text)
+	if errors.Is(err, pgx.ErrNoRows) {
 		return sql, nil
-	case err != nil:
+	}
+	if err != nil {
 		return "", err
 	}
 	co.session.prepared[sql] = text

@@ -86,31 +86,40 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 	if c.tx != nil {
 		co.startCall(ctx)
 	}
+
 	xid, _ := co.exec.BoundXID()
-	strict := co.pool.strict != nil && xid == "" && (c.tx == nil || !c.tx.allowsLocal)
+	allowsLocal := c.tx != nil && c.tx.allowsLocal
+	strict := co.pool.strict != nil && xid == "" && !allowsLocal
 	sql, err = co.textOf(ctx, sql, strict)
-	if err == nil && strict {
-		err = co.pool.strict.CheckWrite(ctx, sql)
-	}
 	if err != nil {
 		return scope, err
+	}
+	if strict {
+		if err := co.pool.strict.CheckWrite(ctx, sql); err != nil {
+			return scope, err
+		}
 	}
 	if co.pool.strict != nil && (xid != "" || wrap.XID(ctx) != "") {
 		if err := co.pool.strict.CheckGlobalWrite(ctx, sql); err != nil {
 			return scope, err
 		}
 	}
+
 	scope, err = co.exec.Enter(ctx, sql)
-	if err == nil && scope.Protected() {
-		err = c.checkIdle()
+	if err != nil {
+		return scope, err
 	}
-	return scope, err
+	if scope.Protected() {
+		return scope, c.checkIdle()
+	}
+	return scope, nil
 }
 
 // checkIdle returns an error if the application has opened a transaction with a plain BEGIN statement. AT would
 // otherwise commit a transaction that it did not begin.
 func (c *Conn) checkIdle() error {
-	if pg := c.checkout.conn.PgConn(); c.tx == nil && !pg.IsClosed() && pg.TxStatus() != 'I' {
+	pg := c.checkout.conn.PgConn()
+	if c.tx == nil && !pg.IsClosed() && pg.TxStatus() != txStatusIdle {
 		return sqlparse.Refuse("a transaction that was begun by a statement", "use Begin or BeginTx")
 	}
 	return nil
@@ -121,7 +130,8 @@ func (c *Conn) checkIdle() error {
 func (c *Conn) bindXID(args []any) []any {
 	xid, bound := c.checkout.exec.BoundXID()
 	for i, arg := range args {
-		if v := (driver.NamedValue{Value: arg}); wrap.BindXID(&v, bound, xid) {
+		v := driver.NamedValue{Value: arg}
+		if wrap.BindXID(&v, bound, xid) {
 			args = slices.Clone(args)
 			args[i] = v.Value
 		}
@@ -156,14 +166,24 @@ options:
 			return r, fmt.Errorf("rewrite query failed: %w", err)
 		}
 	}
-	r.SQL, err = co.textOf(ctx, r.SQL, true)
-	if err == nil && r.SQL != sql {
-		_, err = co.exec.Enter(ctx, r.SQL)
-	}
+	r.SQL, err = c.resolveSQL(ctx, r.SQL, sql)
 	if _, prepared := co.session.prepared[sql]; prepared && co.pool.readsText {
 		co.preparedName = sql
 	}
 	return r, err
+}
+
+// resolveSQL replaces the name of a prepared statement by its SQL. If the result differs from original, the text
+// that the application passed, it also reports the result to the executor.
+func (c *Conn) resolveSQL(ctx context.Context, sql, original string) (string, error) {
+	resolved, err := c.checkout.textOf(ctx, sql, true)
+	if err != nil {
+		return resolved, err
+	}
+	if resolved != original {
+		_, err = c.checkout.exec.Enter(ctx, resolved)
+	}
+	return resolved, err
 }
 
 // execute runs one statement through AT's executor. query is true if the application reads the statement's rows.
@@ -198,24 +218,32 @@ func (c *Conn) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.Co
 func (c *Conn) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	c.reclaim()
 	defer c.lend()
-	scope, err := c.enter(ctx, sql)
-	rows := &connRows{conn: c, protected: scope.Protected()}
-	switch {
-	case err != nil:
-	case !scope.Protected():
-		rows.Rows, err = c.checkout.conn.Query(ctx, sql, args...)
-	default:
-		var result exec.Result
-		result, err = c.execute(ctx, scope, sql, args, true)
-		if err == nil {
-			rows.Rows = c.rowsOf(result)
-		}
-	}
+	rows, err := c.query(ctx, sql, args)
 	if err != nil {
 		c.finish()
 		return failedRows(err)
 	}
 	return rows, nil
+}
+
+// query runs a query through AT's executor if its scope is protected, and directly on pgx otherwise.
+func (c *Conn) query(ctx context.Context, sql string, args []any) (*connRows, error) {
+	scope, err := c.enter(ctx, sql)
+	if err != nil {
+		return nil, err
+	}
+	if !scope.Protected() {
+		rows, err := c.checkout.conn.Query(ctx, sql, args...)
+		if err != nil {
+			return nil, err
+		}
+		return &connRows{Rows: rows, conn: c}, nil
+	}
+	result, err := c.execute(ctx, scope, sql, args, true)
+	if err != nil {
+		return nil, err
+	}
+	return &connRows{Rows: c.rowsOf(result), conn: c, protected: true}, nil
 }
 
 // QueryRow runs a query for one row. Scan reports any error.

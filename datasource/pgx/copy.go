@@ -21,7 +21,8 @@ const maxCopyArgs = 2000
 func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (n int64, err error) {
 	c.reclaim()
 	defer c.lend()
-	co, name := &c.checkout, table.Sanitize()
+	co := &c.checkout
+	name := table.Sanitize()
 	scope, err := c.enter(ctx, "INSERT INTO "+name)
 	switch {
 	case err != nil:

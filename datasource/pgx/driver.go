@@ -20,7 +20,8 @@ func (co *checkout) Query(ctx context.Context, query string, args ...any) ([][]a
 	if co.conn == nil {
 		return nil, errReleased
 	}
-	rows, err := co.conn.Query(ctx, query, slices.Concat(co.mode, []any{pgx.QueryResultFormats{pgx.TextFormatCode}}, args)...)
+	textFormat := []any{pgx.QueryResultFormats{pgx.TextFormatCode}}
+	rows, err := co.conn.Query(ctx, query, slices.Concat(co.mode, textFormat, args)...)
 	if err != nil {
 		return nil, err
 	}
@@ -63,8 +64,11 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 		args = slices.Insert(args, 0, any(pgx.QueryExecModeDescribeExec))
 	}
 	rows, err := co.conn.Query(ctx, cmd.SQL, args...)
-	if err != nil || cmd.Fetch == exec.Stream {
+	if err != nil {
 		return exec.Result{Stream: rows}, err
+	}
+	if cmd.Fetch == exec.Stream {
+		return exec.Result{Stream: rows}, nil
 	}
 	return buffer(rows, cmd)
 }
@@ -91,14 +95,16 @@ func (co *checkout) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverT
 		return nil, errReleased
 	}
 	inner, begun := o.Native.(pgx.Tx)
-	if options, _ := o.Native.(pgx.TxOptions); !begun {
+	if !begun {
+		options, _ := o.Native.(pgx.TxOptions)
 		if options.AccessMode == pgx.ReadOnly && !o.ReadOnly {
 			// The executor needs locking reads, which a read-only transaction forbids. It refuses writes itself.
 			options.AccessMode = ""
 		}
 		inner, err = co.conn.BeginTx(co.current(ctx), options)
 	}
-	return driverTx(func(end func(pgx.Tx, context.Context) error) error { return end(inner, co.current(ctx)) }), err
+	endTx := func(end func(pgx.Tx, context.Context) error) error { return end(inner, co.current(ctx)) }
+	return driverTx(endTx), err
 }
 
 // driverTx implements exec.DriverTx. It calls end, which is pgx.Tx.Commit or pgx.Tx.Rollback, with the transaction and
@@ -150,7 +156,7 @@ func (p nativePipeline) Queries(ctx context.Context, begin bool, queries []diale
 func (p nativePipeline) End(ctx context.Context, statement string) error {
 	ctx = p.checkout.current(ctx)
 	err := p.Pgx.End(ctx, statement)
-	if err != nil && p.PgConn().TxStatus() != 'I' {
+	if err != nil && p.PgConn().TxStatus() != txStatusIdle {
 		// The transaction is still open. Close the connection, or a later statement could commit changes that have no
 		// undo record.
 		_ = p.Close(ctx)

@@ -80,11 +80,17 @@ func (c *Conn) reclaim() {
 		return
 	}
 	c.tap.lent.Store(false)
-	if !c.tap.used.Swap(false) || c.raw(context.Background(), func(*pgx.Conn) error { return nil }) == nil || c.tx == nil {
-		return // The connection was not used, or its use was allowed. Only a global transaction forbids it.
+	if !c.tap.used.Swap(false) {
+		return // the application has not used the connection
 	}
+	// Treat the use like a call of Raw, which only a global transaction forbids.
+	allowed := c.raw(context.Background(), func(*pgx.Conn) error { return nil }) == nil
+	if allowed || c.tx == nil {
+		return
+	}
+
 	var reason error = errBypassed
-	if co := &c.checkout; co.conn.PgConn().TxStatus() == 'I' {
+	if co := &c.checkout; co.conn.PgConn().TxStatus() == txStatusIdle {
 		reason = fmt.Errorf("%w: it was ended without an undo record, so check its rows: %w", wrap.ErrOutcomeUnknown, reason)
 		xid, _ := co.exec.BoundXID()
 		co.pool.source.Warnings.Warn("a local transaction was ended through Tx.Conn", "xid", xid, "err", reason)
@@ -131,7 +137,8 @@ func (t *tap) Read(p []byte) (int, error) {
 // because a rollback must be able to undo everything that was sent. pgx closes the connection after this error.
 func (t *tap) Write(p []byte) (int, error) {
 	if t.lent.Load() {
-		if t.used.Store(true); t.global.Load() && endsTransaction(p) {
+		t.used.Store(true)
+		if t.global.Load() && endsTransaction(p) {
 			return 0, errBypassed
 		}
 	}
@@ -150,14 +157,29 @@ func endsTransaction(messages []byte) bool {
 		if end < header || end > len(messages) {
 			break
 		}
-		var query pgproto3.Query
-		var parse pgproto3.Parse
-		if body := messages[header:end]; messages[0] == 'Q' && query.Decode(body) == nil || messages[0] == 'P' && parse.Decode(body) == nil {
-			if verbs, _ := sqlparse.Verbs(schema.PostgreSQL, query.String+parse.Query); slices.ContainsFunc(verbs, endingVerb.MatchString) {
+		if sql, ok := messageSQL(messages[0], messages[header:end]); ok {
+			verbs, _ := sqlparse.Verbs(schema.PostgreSQL, sql)
+			if slices.ContainsFunc(verbs, endingVerb.MatchString) {
 				return true
 			}
 		}
 		messages = messages[end:]
 	}
 	return false
+}
+
+// messageSQL returns the SQL of a Query or Parse message. ok is false for other messages, and for a malformed
+// body.
+func messageSQL(messageType byte, body []byte) (sql string, ok bool) {
+	switch messageType {
+	case 'Q':
+		var query pgproto3.Query
+		err := query.Decode(body)
+		return query.String, err == nil
+	case 'P':
+		var parse pgproto3.Parse
+		err := parse.Decode(body)
+		return parse.Query, err == nil
+	}
+	return "", false
 }

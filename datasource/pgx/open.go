@@ -87,13 +87,18 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 	return p, nil
 }
 
+// validateConfig returns an error for settings that the pool does not support.
 func check(cfg datasource.Config, config *pgxpool.Config) error {
-	switch ofDriver, _ := datasource.DialectOf(cfg.Driver); {
+	driverDialect, _ := datasource.DialectOf(cfg.Driver)
+	otherDriver := cfg.Driver != "" && driverDialect != datasource.PostgreSQL
+	otherDialect := cfg.Dialect != 0 && cfg.Dialect != datasource.PostgreSQL
+	hasXASettings := cfg.AlsoXA || cfg.BranchTimeout != 0 || cfg.HoldPrepared != 0
+	switch {
 	case config == nil || config.ConnConfig == nil:
 		return errors.New("the pool's config must come from pgxpool.ParseConfig")
-	case cfg.Mode != datasource.AT || cfg.AlsoXA || cfg.BranchTimeout != 0 || cfg.HoldPrepared != 0:
+	case cfg.Mode != datasource.AT || hasXASettings:
 		return errors.New("the pool supports AT only: for XA and its settings, use datasource.Open")
-	case cfg.Driver != "" && ofDriver != datasource.PostgreSQL, cfg.Dialect != 0 && cfg.Dialect != datasource.PostgreSQL:
+	case otherDriver || otherDialect:
 		return errors.New("the pool uses pgx and PostgreSQL: leave Driver and Dialect out, or use datasource.Open")
 	case cfg.MaxConns < 0:
 		return errors.New("MaxConns is negative: leave it out for pgxpool's default")
@@ -104,9 +109,11 @@ func check(cfg datasource.Config, config *pgxpool.Config) error {
 // address builds the DSN from which the default ResourceID is derived. It does not use c.ConnString, which would miss
 // fields that were set after parsing.
 func address(c *pgx.ConnConfig) string {
-	hosts, ports := c.Host, fmt.Sprint(c.Port)
+	hosts := c.Host
+	ports := fmt.Sprint(c.Port)
 	for _, other := range c.Fallbacks {
-		hosts, ports = hosts+","+other.Host, fmt.Sprint(ports, ",", other.Port)
+		hosts += "," + other.Host
+		ports += "," + fmt.Sprint(other.Port)
 	}
 	escape := strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace
 	return fmt.Sprintf("host='%s' port=%s dbname='%s' search_path='%s'",
@@ -136,7 +143,9 @@ type connector struct {
 }
 
 func (c connector) ShareSource(s *exec.Source) {
-	c.pool.source, s.OnlyAT, s.Watch.MaxConns = s, true, int(c.pool.Stat().MaxConns())
+	c.pool.source = s
+	s.OnlyAT = true
+	s.Watch.MaxConns = int(c.pool.Stat().MaxConns())
 }
 
 // writeChecker is implemented by the connector of a data source that has Config.Strict enabled.

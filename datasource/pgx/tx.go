@@ -35,23 +35,27 @@ func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	c.reclaim()
 	defer c.lend()
 	custom := options.BeginQuery != "" || options.CommitQuery != ""
-	switch {
-	case c.checkout.conn == nil:
+	if c.checkout.conn == nil {
 		return nil, errReleased
-	case !c.checkout.pool.source.Protects(ctx):
-	case custom:
-		return nil, sqlparse.Refuse("a transaction with a BeginQuery or CommitQuery", "use the other fields of pgx.TxOptions")
-	default:
+	}
+	if c.checkout.pool.source.Protects(ctx) {
+		if custom {
+			return nil, sqlparse.Refuse("a transaction with a BeginQuery or CommitQuery", "use the other fields of pgx.TxOptions")
+		}
 		if err := c.checkIdle(); err != nil {
 			return nil, err
 		}
 	}
+
 	o := exec.TxOptions{Isolation: isolationLevels[options.IsoLevel], ReadOnly: options.AccessMode == pgx.ReadOnly}
 	if options != (pgx.TxOptions{}) {
 		o.Native = options
 	}
 	t, err := c.begin(ctx, o)
-	if err == nil && custom {
+	if err != nil {
+		return t, err
+	}
+	if custom {
 		// A custom BEGIN counts as a statement, so the transaction cannot join a global transaction later.
 		_, err = c.checkout.exec.Enter(ctx, options.BeginQuery)
 	}
@@ -103,7 +107,7 @@ func (t *tx) Begin(ctx context.Context) (pgx.Tx, error) {
 
 func (t *tx) Commit(ctx context.Context) error {
 	return t.end(ctx, "release savepoint ", func() error {
-		if conn := t.conn.checkout.conn; conn != nil && conn.PgConn().TxStatus() == 'E' {
+		if conn := t.conn.checkout.conn; conn != nil && conn.PgConn().TxStatus() == txStatusFailed {
 			// Ask the connection whether the transaction is aborted, because AT does not see errors in streamed rows.
 			return cmp.Or(t.inner.Rollback(), pgx.ErrTxCommitRollback)
 		}
@@ -185,10 +189,14 @@ func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDe
 		return nil, err
 	}
 	description, err := co.conn.Prepare(ctx, name, sql)
-	if err == nil && name != "" {
-		co.session.prepared[name], co.pinned = sql, true
+	if err != nil {
+		return description, err
 	}
-	return description, err
+	if name != "" {
+		co.session.prepared[name] = sql
+		co.pinned = true // the named statement exists only on this connection
+	}
+	return description, nil
 }
 
 // LargeObjects returns pgx's API for large objects. It sets the only field of the result by reflection, because pgx has

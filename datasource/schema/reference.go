@@ -1,7 +1,6 @@
 package schema
 
 import (
-	"slices"
 	"strings"
 )
 
@@ -9,16 +8,28 @@ import (
 // is nil, it returns the foreign keys that change other rows when the row is deleted.
 func (t *Table) Cascades(updated []string) (keys []Reference) {
 	for _, k := range t.References {
-		acts := k.OnDelete != NoAction
-		if updated != nil {
-			acts = k.OnUpdate != NoAction && slices.ContainsFunc(k.To, func(to string) bool {
-				c, _ := t.Column(to) // a generated column may depend on any updated column
-				return slices.ContainsFunc(updated, func(name string) bool { return c.Generated || strings.EqualFold(name, to) })
-			})
+		var acts bool
+		if updated == nil {
+			acts = k.OnDelete != NoAction
+		} else {
+			acts = k.OnUpdate != NoAction && t.updateMayChange(updated, k.To)
 		}
 		if acts {
 			keys = append(keys, k)
 		}
 	}
 	return keys
+}
+
+// updateMayChange reports whether assigning the updated columns may change any of the referenced columns.
+func (t *Table) updateMayChange(updated, referenced []string) bool {
+	for _, to := range referenced {
+		c, _ := t.Column(to)
+		for _, name := range updated {
+			if c.Generated || strings.EqualFold(name, to) { // a generated column may depend on any updated column
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -26,8 +26,13 @@ type Trigger struct {
 // UpdatesMore reports whether a statement that assigns a row its current values can still change data, because a
 // trigger writes the current time or changes other rows.
 func (t *Table) UpdatesMore() bool {
-	return slices.ContainsFunc(t.Columns, func(c Column) bool { return c.Stamped }) ||
-		slices.ContainsFunc(t.Triggers, func(r Trigger) bool { return (r.Insert || r.Update) && !r.Local && !r.ReadOnly })
+	if slices.ContainsFunc(t.Columns, func(c Column) bool { return c.Stamped }) {
+		return true
+	}
+	return slices.ContainsFunc(t.Triggers, func(trigger Trigger) bool {
+		mayWriteOtherRows := !trigger.Local && !trigger.ReadOnly
+		return (trigger.Insert || trigger.Update) && mayWriteOtherRows
+	})
 }
 
 // HoldsTime reports whether the column has a type into which triggers commonly write the current time.

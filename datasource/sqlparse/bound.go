@@ -22,8 +22,11 @@ type Condition struct {
 func (c Condition) Mirror(columns []string) Condition {
 	mirrored := Condition{Other: c.Other}
 	for i, name := range slices.Concat(c.Lower, c.Upper) {
-		exchange := slices.ContainsFunc(columns, func(column string) bool { return strings.EqualFold(column, name) })
-		if lower := i < len(c.Lower); lower != exchange {
+		isLower := i < len(c.Lower)
+		if slices.ContainsFunc(columns, func(column string) bool { return strings.EqualFold(column, name) }) {
+			isLower = !isLower
+		}
+		if isLower {
 			mirrored.Lower = append(mirrored.Lower, name)
 		} else {
 			mirrored.Upper = append(mirrored.Upper, name)
@@ -93,7 +96,8 @@ func (w *walker) conditions(p span) (all []Condition) {
 // Condition.Other.
 func (w *walker) comparison(p span) []Condition {
 	for i := p.from; i < p.to; i++ {
-		left, right := span{p.from, i}, span{i + 1, p.to}
+		left := span{p.from, i}
+		right := span{i + 1, p.to}
 		if w.punct(i+1, '=') {
 			right.from++
 		}
@@ -115,10 +119,13 @@ func (w *walker) comparison(p span) []Condition {
 
 // atLeast describes the comparison "high >= low".
 func (w *walker) exceeds(high, low span) (c Condition) {
-	sums := w.isArithmetic(high) && w.isArithmetic(low)
+	bothArithmetic := w.isArithmetic(high) && w.isArithmetic(low)
+	// Look at the terms of "high - low >= 0". An added column has a lower bound, and a subtracted column an upper
+	// bound.
 	for _, t := range append(w.terms(high, false), w.terms(low, true)...) {
-		switch name, ok := w.columnName(t.span); {
-		case !ok || !sums:
+		name, isColumn := w.columnName(t.span)
+		switch {
+		case !isColumn || !bothArithmetic:
 			c.Other = append(c.Other, w.namesIn(t.span)...)
 		case t.minus:
 			c.Upper = append(c.Upper, name)

@@ -35,11 +35,15 @@ func IsFrequent(name string) bool { return notCalled[name] }
 func (s *source) calls() (all []Call) {
 	for i := range s.tokens {
 		name, ok := s.name(i)
-		if !ok || !s.punct(i+1, '(') || s.tokens[i].kind == tokenWord && notCalled[strings.ToLower(name)] && !s.punct(i-1, '.') {
+		if !ok || !s.punct(i+1, '(') {
+			continue
+		}
+		isQualified := s.punct(i-1, '.')
+		if !isQualified && s.tokens[i].kind == tokenWord && notCalled[strings.ToLower(name)] {
 			continue
 		}
 		call := Call{Name: name}
-		if s.punct(i-1, '.') {
+		if isQualified {
 			call.Schema, _ = s.name(i - 2)
 		}
 		if !s.listsColumns(i) {
@@ -54,9 +58,9 @@ func (s *source) calls() (all []Call) {
 func (s *source) listsColumns(i int) bool {
 	before := i - 1
 	if s.punct(before, '.') {
-		before = i - 3
+		before = i - 3 // before "schema."
 	}
-	return s.word(before, "INTO") || s.word(before, "INSERT") || s.word(before, "REPLACE") || s.word(before, "IGNORE") || s.word(before, "AS")
+	return s.isOneOf(before, []string{"INTO", "INSERT", "REPLACE", "IGNORE", "AS"})
 }
 
 // writeWords are the keywords that begin a statement which changes rows, or which runs code that we cannot see (EXECUTE
@@ -84,7 +88,10 @@ func MayWrite(d schema.Dialect, sql string) bool {
 		if errors.Is(err, ErrSyntax) {
 			continue
 		}
-		if err != nil || s.writes() || len(s.calls()) > 0 {
+		if err != nil {
+			return true
+		}
+		if s.writes() || len(s.calls()) > 0 {
 			return true
 		}
 		scanned = true
@@ -118,8 +125,12 @@ func ProceduralOf(body string) Procedural {
 	}
 	p := Procedural{OnlyExecutes: true}
 	for i := range s.tokens {
-		p.OnlyExecutes = p.OnlyExecutes && (s.word(i, "EXECUTE") || !s.writesAt(i))
-		p.Catches = p.Catches || s.word(i, "EXCEPTION", "WHEN")
+		if p.OnlyExecutes && !s.word(i, "EXECUTE") && s.writesAt(i) {
+			p.OnlyExecutes = false
+		}
+		if s.word(i, "EXCEPTION", "WHEN") {
+			p.Catches = true
+		}
 	}
 	return p
 }
@@ -136,15 +147,25 @@ func (s *source) writesAt(i int) bool {
 	case s.procedural && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
 		return s.quotesWrite(i)
 	case s.procedural && s.word(i, "COPY"):
-		begins := i == 0 || s.punct(i-1, ';') || s.word(i-1, "BEGIN") || s.word(i-1, "THEN") || s.word(i-1, "ELSE") || s.word(i-1, "LOOP")
-		w := walker{source: s, at: i + 2}
-		_ = w.acceptPunct('.') && w.accept("")
-		w.parenthesized()
-		return begins && !s.word(i+1, "END") && w.accept("FROM")
+		return s.isCopyFrom(i)
 	case s.punct(i+1, '('): // REPLACE(…) is a string function, but MySQL's UPDATE (a JOIN b) is a write.
 		return s.updatesJoins && s.word(i, "UPDATE")
 	}
 	return s.isOneOf(i, writeWords)
+}
+
+// isCopyFrom reports whether the word COPY at token i begins a statement "COPY [schema.]table [(columns)] FROM".
+func (s *source) isCopyFrom(i int) bool {
+	beginsStatement := i == 0 || s.punct(i-1, ';') || s.isOneOf(i-1, []string{"BEGIN", "THEN", "ELSE", "LOOP"})
+	if !beginsStatement || s.word(i+1, "END") {
+		return false
+	}
+	w := walker{source: s, at: i + 2}
+	if w.acceptPunct('.') {
+		w.accept("") // the table's name, after its schema
+	}
+	w.parenthesized()
+	return w.accept("FROM")
 }
 
 // endsSettings reports whether token i is the FOR in MariaDB's "SET STATEMENT … FOR statement".

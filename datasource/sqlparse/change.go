@@ -29,10 +29,14 @@ func (w *walker) insert() (err error) {
 	if w.wrapped {
 		return w.insertWrapped(found)
 	}
-	if tells := w.supportsReturning || w.st.Conflict == Skip || w.queryNext(w.at) && !w.word(w.at, "VALUES"); tells && w.st.Conflict != Replace && !w.updates(found[sectionReturning]) {
+	insertsFromQuery := w.queryNext(w.at) && !w.word(w.at, "VALUES")
+	usesReturning := w.supportsReturning || w.st.Conflict == Skip || insertsFromQuery
+	if usesReturning && w.st.Conflict != Replace && !w.updates(found[sectionReturning]) {
 		w.st.Conflict = 0 // RETURNING reports exactly the new rows, so skipped rows need no special handling.
 		return w.returned(found, true)
 	}
+
+	// In all other cases, AT must know the new rows before the statement runs.
 	_ = w.accept("OVERRIDING", "", "VALUE")
 	switch {
 	case w.accept("DEFAULT", "VALUES"):
@@ -79,7 +83,8 @@ func (w *walker) selected(found [sectionCount]span) error {
 	if err != nil {
 		return err
 	}
-	w.at, w.st.Selected = query.to, &Selected{Query: w.expr(query)}
+	w.at = query.to
+	w.st.Selected = &Selected{Query: w.expr(query)}
 	if !again {
 		w.st.Selected.Once = "the clock or random values"
 	}
@@ -99,8 +104,9 @@ func (w *walker) updates(returning span) bool {
 		end = returning.from - 1
 	}
 	for i := w.at; i < end; i++ {
-		if w.tokens[i].depth == 0 && w.word(i, "ON", "CONFLICT") {
-			return !(w.word(end-2, "DO", "NOTHING") && w.tokens[end-1].depth == 0)
+		if w.isTopLevelWord(i, "ON", "CONFLICT") {
+			doesNothing := w.word(end-2, "DO", "NOTHING") && w.tokens[end-1].depth == 0
+			return !doesNothing
 		}
 	}
 	return false
@@ -111,18 +117,17 @@ func (w *walker) onConflict() error {
 	if !w.accept("ON", "CONFLICT") {
 		return nil
 	}
-	for !w.word(w.at, "DO") || w.tokens[w.at].depth > 0 {
+	for !w.isTopLevelWord(w.at, "DO") {
 		w.at++
 		if w.at >= len(w.tokens) {
 			return w.unexpected("DO")
 		}
 	}
 	w.at++
-	if w.accept("NOTHING") {
+	switch {
+	case w.accept("NOTHING"):
 		w.st.Conflict = Skip
-	} else if !w.accept("UPDATE", "SET") {
-		return w.unexpected("NOTHING or UPDATE SET")
-	} else {
+	case w.accept("UPDATE", "SET"):
 		w.st.Conflict = Change
 		found, head := w.sections(w.at)
 		if err := w.assignments(head); err != nil {
@@ -132,9 +137,11 @@ func (w *walker) onConflict() error {
 		if returning := found[sectionReturning]; returning.from > 0 {
 			w.at = returning.from - 1
 		}
+	default:
+		return w.unexpected("NOTHING or UPDATE SET")
 	}
-	for i, t := range w.tokens {
-		if t.depth == 0 && w.word(i, "ON", "CONFLICT") && w.word(i-1, "NOTHING") {
+	for i := range w.tokens {
+		if w.isTopLevelWord(i, "ON", "CONFLICT") && w.word(i-1, "NOTHING") {
 			return Refuse("several ON CONFLICT clauses", "write one, or a SELECT … FOR UPDATE followed by INSERT or UPDATE")
 		}
 	}
@@ -145,7 +152,8 @@ func (w *walker) onConflict() error {
 func (w *walker) targets() ([]string, error) {
 	var columns []string
 	depth := w.tokens[w.at].depth + 1
-	for w.at++; ; {
+	w.at++ // the opening parenthesis
+	for {
 		column, err := w.identifier("a column")
 		if err != nil {
 			return nil, err
@@ -203,9 +211,9 @@ func (w *walker) update() error {
 		return w.unexpected("SET")
 	}
 	found, head := w.sections(w.at)
-	others := span{head, head}
+	others := span{head, head} // the tables of UPDATE … FROM
 	for i := w.at; i < head; i++ {
-		if w.tokens[i].depth == 0 && w.word(i, "FROM") && !w.word(i-1, "DISTINCT") { // "IS DISTINCT FROM" is an operator
+		if w.isTopLevelWord(i, "FROM") && !w.word(i-1, "DISTINCT") { // "IS DISTINCT FROM" is an operator
 			others = span{i + 1, head}
 			head = i
 		}
@@ -264,7 +272,7 @@ func (w *walker) assignment(head int) error {
 // parseAssignedValue parses the right side of an assignment into Statement.SetTo, and stops at token end at the latest.
 func (w *walker) assigned(head int) error {
 	from := w.at
-	for w.at < head && !(w.tokens[w.at].depth == 0 && w.punct(w.at, ',')) {
+	for w.at < head && !w.isTopLevelPunct(w.at, ',') {
 		w.at++
 	}
 	if w.at == from {
@@ -272,18 +280,31 @@ func (w *walker) assigned(head int) error {
 	}
 	value := Value{Kind: ValueExpr}
 	if len(w.st.Set) == len(w.st.SetTo)+1 { // a single column is assigned, not a list
-		value = w.value(span{from, w.at})
-		column, _ := w.name(w.at - 1)
-		if own := w.st.Set[len(w.st.SetTo)]; strings.EqualFold(column, own) && (w.at-from == 1 || w.at-from == 3 && w.ownColumn(from)) {
-			value.Kind = ValueSame
-		} else if table, _ := w.name(from); strings.EqualFold(column, own) && w.at-from == 3 && strings.EqualFold(table, "excluded") && w.punct(from+1, '.') {
-			value.Kind = ValueInserted
-		}
+		value = w.classifyAssignedValue(w.st.Set[len(w.st.SetTo)], span{from, w.at})
 	}
 	for len(w.st.SetTo) < len(w.st.Set) {
 		w.st.SetTo = append(w.st.SetTo, value)
 	}
 	return nil
+}
+
+// classifyAssignedValue classifies the expression p that is assigned to column. In addition to ordinary values, it
+// recognizes "n = n" and "n = t.n" as ValueSame, and "n = excluded.n" as ValueInserted.
+func (w *walker) classifyAssignedValue(column string, p span) Value {
+	value := w.value(p)
+	lastName, _ := w.name(p.to - 1)
+	if !strings.EqualFold(lastName, column) {
+		return value
+	}
+	length := p.to - p.from
+	qualifier, _ := w.name(p.from)
+	switch {
+	case length == 1, length == 3 && w.ownColumn(p.from):
+		value.Kind = ValueSame
+	case length == 3 && strings.EqualFold(qualifier, "excluded") && w.punct(p.from+1, '.'):
+		value.Kind = ValueInserted
+	}
+	return value
 }
 
 // ownColumn reports whether token i is the name or alias of the statement's table, followed by a dot.
@@ -302,7 +323,8 @@ func (w *walker) delete() error {
 		return err
 	}
 	found, head := w.sections(w.at)
-	if w.at != head && !(w.supportsReturning && w.word(w.at, "USING")) {
+	hasUsing := w.supportsReturning && w.word(w.at, "USING") // only PostgreSQL has DELETE … USING
+	if w.at != head && !hasUsing {
 		return w.unexpected("WHERE")
 	}
 	others := span{head, head}
@@ -403,7 +425,12 @@ func (w *walker) writesInside() bool {
 	return false
 }
 
+// writeVerbAt reports whether a statement that changes rows begins at token i.
 func (w *walker) writeVerb(i int) bool {
-	return w.word(i, "INSERT", "INTO") || w.word(i, "INSERT", "OR") || w.word(i, "REPLACE", "INTO") || w.word(i, "MERGE", "INTO") ||
-		w.word(i, "DELETE", "FROM") || w.word(i, "UPDATE") && !w.word(i-1, "FOR") && !w.word(i-2, "NO", "KEY") && !w.punct(i-1, '.')
+	if w.word(i, "UPDATE") {
+		inLockingClause := w.word(i-1, "FOR") || w.word(i-2, "NO", "KEY")
+		return !inLockingClause && !w.punct(i-1, '.')
+	}
+	return w.word(i, "INSERT", "INTO") || w.word(i, "INSERT", "OR") || w.word(i, "REPLACE", "INTO") ||
+		w.word(i, "MERGE", "INTO") || w.word(i, "DELETE", "FROM")
 }

@@ -126,7 +126,8 @@ func (s *source) changesCharset(statement span) bool {
 	for i := statement.from; i < statement.to; i++ {
 		name, _ := s.name(i)
 		userVariable := s.punct(i-1, '@') && !s.punct(i-2, '@')
-		if s.tokens[i].depth > 0 || userVariable || !slices.Contains(charsetSettings, strings.ToUpper(name)) || s.punct(i+1, '(') {
+		isCharsetSetting := slices.Contains(charsetSettings, strings.ToUpper(name)) && !s.punct(i+1, '(')
+		if s.tokens[i].depth > 0 || userVariable || !isCharsetSetting {
 			continue
 		}
 		value := i + 1

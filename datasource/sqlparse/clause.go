@@ -54,8 +54,10 @@ func (s *source) sections(from int) (found [sectionCount]span, head int) {
 // sectionAt returns the kind of clause that begins at token i, and the number of its keywords. That number is 0 if no
 // clause begins there.
 func (s *source) sectionAt(i int) (section, int) {
-	if i >= len(s.tokens) || s.tokens[i].kind != tokenWord || s.tokens[i].depth != 0 ||
-		s.punct(i-1, '.') || s.word(i-1, "AS") || s.word(i-1, "FOR") {
+	if i >= len(s.tokens) || s.tokens[i].kind != tokenWord || s.tokens[i].depth != 0 {
+		return 0, 0
+	}
+	if s.punct(i-1, '.') || s.word(i-1, "AS") || s.word(i-1, "FOR") {
 		return 0, 0 // A column may be named like a keyword, and USE INDEX FOR ORDER BY does not begin a clause.
 	}
 	for _, o := range s.clauses[strings.ToUpper(s.text(i))] {
@@ -119,13 +121,17 @@ func (s *source) expressions(st *Statement) {
 // eachValue calls visit with the span of each value of an INSERT. It returns the span of the VALUES or SET clause,
 // including the keyword, or an empty span if it cannot locate all values.
 func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) span {
-	i, depth := 0, 1
-	for i < len(s.tokens) && !(s.tokens[i].depth == 0 && (s.word(i, "VALUES") || s.word(i, "VALUE")) && s.punct(i+1, '(')) {
+	i := 0
+	for i < len(s.tokens) && !s.valuesClauseAt(i) {
 		i++
 	}
-	if set := s.outerWord(0, "SET"); set >= 0 && set < i { // MySQL's INSERT … SET column = value, …
-		i, depth = set, 0
+	// depth is the depth of the values: 1 inside the rows of VALUES, and 0 in MySQL's INSERT … SET column = value, ….
+	depth := 1
+	if set := s.outerWord(0, "SET"); set >= 0 && set < i {
+		i = set
+		depth = 0
 	}
+
 	keyword := i
 	for r, row := range st.Rows {
 		i += 1 + depth // skip VALUES or the comma, and the opening parenthesis
@@ -138,10 +144,13 @@ func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) s
 				i++
 			}
 			from := i
-			for i < len(s.tokens) && s.tokens[i].depth >= depth && !(s.tokens[i].depth == depth && s.endsValue(i)) {
-				i++
+			for ; i < len(s.tokens) && s.tokens[i].depth >= depth; i++ {
+				if s.tokens[i].depth == depth && s.endsValue(i) {
+					break
+				}
 			}
-			if i == from || i == len(s.tokens) && depth > 0 {
+			rowIsUnclosed := i == len(s.tokens) && depth > 0
+			if i == from || rowIsUnclosed {
 				return span{}
 			}
 			visit(r, j, span{from, i})
@@ -149,6 +158,12 @@ func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) s
 		}
 	}
 	return span{keyword, min(i+depth-1, len(s.tokens))}
+}
+
+// valuesClauseAt reports whether the VALUES clause of an INSERT begins at token i. MySQL also allows the spelling
+// VALUE.
+func (s *source) valuesClauseAt(i int) bool {
+	return (s.isTopLevelWord(i, "VALUES") || s.isTopLevelWord(i, "VALUE")) && s.punct(i+1, '(')
 }
 
 func (s *source) endsValue(i int) bool {
@@ -167,9 +182,10 @@ const (
 
 // level holds the state of asChanged for one open parenthesis.
 type level struct {
-	// unlocked is set if the current query in the parenthesis still needs a locking clause. united is set after UNION,
-	// EXCEPT or INTERSECT. The current query is then the last operand so far.
-	unlocked, united bool
+	// needsLock is set if the current query in the parenthesis still needs a locking clause.
+	unlocked bool
+	// afterSetOperator is set after UNION, EXCEPT or INTERSECT. The current query is then the last operand so far.
+	united bool
 	// first is the index of the first token inside the parenthesis.
 	first int
 }
@@ -219,7 +235,8 @@ func (s *source) asChanged(p span) Expr {
 			if s.word(next, "ALL") || s.word(next, "DISTINCT") {
 				next++
 			}
-			last.united, last.unlocked = true, s.word(next, "SELECT")
+			last.united = true
+			last.unlocked = s.word(next, "SELECT")
 			if last.unlocked {
 				added[next] = "("
 			}
@@ -263,7 +280,8 @@ func (s *source) rows(st *Statement, found [sectionCount]span, again bool) {
 			end = min(end, clause.from-s.keywords(which))
 		}
 	}
-	st.Before, st.After = s.expr(span{0, end}), s.expr(after)
+	st.Before = s.expr(span{0, end})
+	st.After = s.expr(after)
 }
 
 // keywords returns the number of keywords that begin a WHERE, ORDER BY or LIMIT clause.
@@ -281,15 +299,20 @@ func (s *source) widen(st *Statement, found [sectionCount]span) {
 		end = lock.from
 	}
 	if from := s.from(); from > 0 {
-		st.Head, st.Tail = s.textOf(0, from)+", ", " "+s.textOf(from, end)
+		st.Head = s.textOf(0, from) + ", "
+		st.Tail = " " + s.textOf(from, end)
 		st.Returns = true
 	}
 }
 
 // from returns the index of the top-level FROM, or -1 if there is none.
 func (s *source) from() int {
-	for i, t := range s.tokens {
-		if t.depth == 0 && s.word(i, "FROM") && !s.word(i-1, "DISTINCT") && !s.word(i-1, "AS") && !s.punct(i-1, '.') {
+	for i := range s.tokens {
+		if !s.isTopLevelWord(i, "FROM") {
+			continue
+		}
+		// The word may also belong to the operator IS DISTINCT FROM, or be an alias or a qualified name.
+		if !s.word(i-1, "DISTINCT") && !s.word(i-1, "AS") && !s.punct(i-1, '.') {
 			return i
 		}
 	}

@@ -43,8 +43,12 @@ func (u *columnUse) Returns(qualifier, column string) bool {
 // is NULL.
 func (u *columnUse) KeptColumns(isNull func(Value) bool) (kept []string) {
 	for i, a := range u.assignments {
+		if a.optional.Kind == 0 || !isNull(a.optional) {
+			continue
+		}
 		sameColumn := func(other assignment) bool { return other.column == a.column }
-		if a.optional.Kind != 0 && isNull(a.optional) && slices.IndexFunc(u.assignments, sameColumn) == i && !slices.ContainsFunc(u.assignments[i+1:], sameColumn) {
+		assignedElsewhere := slices.ContainsFunc(u.assignments[:i], sameColumn) || slices.ContainsFunc(u.assignments[i+1:], sameColumn)
+		if !assignedElsewhere {
 			kept = append(kept, a.column)
 		}
 	}
@@ -77,14 +81,16 @@ func (s *source) lowerName(i int) string {
 func (s *source) findColumnUse(blocks []block) columnUse {
 	u := columnUse{names: map[string]bool{}, selected: map[string]bool{}, wholeRows: map[string]bool{}}
 	for i := range s.tokens {
-		if s.word(i, "SET") && u.names["update"] && !s.word(i-1, "CHARACTER") || s.word(i-2, "DUPLICATE", "KEY", "UPDATE") {
+		isSetOfUpdate := s.word(i, "SET") && u.names["update"] && !s.word(i-1, "CHARACTER")
+		if isSetOfUpdate || s.word(i-2, "DUPLICATE", "KEY", "UPDATE") {
 			u.assignments = append(u.assignments, s.assignmentsAfter(i)...)
 		}
 		u.names[s.lowerName(i)] = true
 	}
 	for _, b := range blocks {
 		for i := b.whole.from; i < b.matching.from; i++ { // the select list
-			switch name := s.lowerName(i); {
+			name := s.lowerName(i)
+			switch {
 			case s.punct(i, '*') && s.punct(i-1, '.'):
 				u.wholeRows[s.lowerName(i-2)] = true
 			case s.punct(i, '*') && (s.punct(i+1, ',') || i+1 == b.matching.from):
@@ -95,7 +101,8 @@ func (s *source) findColumnUse(blocks []block) columnUse {
 			}
 		}
 		for i := b.matching.from; i < b.matching.to; i++ {
-			if name := s.lowerName(i); name != "" && s.punct(i-1, '(') && s.punct(i+1, ')') {
+			name := s.lowerName(i)
+			if name != "" && s.punct(i-1, '(') && s.punct(i+1, ')') {
 				// Likewise, a function's argument in FROM may be a table.
 				u.wholeRows[name] = true
 			}
@@ -107,7 +114,9 @@ func (s *source) findColumnUse(blocks []block) columnUse {
 // assignmentsAfter parses the list of assignments that follows the token at index keyword.
 func (s *source) assignmentsAfter(keyword int) (all []assignment) {
 	list := span{keyword + 1, s.rest(keyword).to}
-	for i, cases := list.from, 0; i < list.to; i++ {
+	// End the list at the next clause. A WHEN inside a CASE expression does not begin a clause.
+	cases := 0
+	for i := list.from; i < list.to; i++ {
 		switch {
 		case s.tokens[i].depth != s.tokens[keyword].depth:
 		case s.anyWord(i, " CASE "):
@@ -136,14 +145,16 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 		a.buildsOn = []string{""} // a value from the clock counts as relative; see IsRelative
 	}
 	if list, ok := w.argumentsOf(value, "COALESCE"); ok {
-		if args := w.splitAt(list, ','); len(args) == 2 && args[1].to-args[1].from == 1 && w.lowerName(args[1].from) == column {
+		args := w.splitAt(list, ',')
+		fallsBackToColumn := len(args) == 2 && args[1].to-args[1].from == 1 && w.lowerName(args[1].from) == column
+		if fallsBackToColumn {
 			a.optional = w.value(w.withoutCast(args[0]))
 		}
 	}
 	for i := value.from; i < value.to; i++ {
 		switch {
-		case w.anyWord(i, " THEN ELSE ") && w.isValue(i+1) && w.text(i+1) != "0" && w.anyWord(i+2, " WHEN ELSE END ") && w.anyWord(value.from, " CASE "):
-			// One branch of the CASE assigns a fixed value. A 0 does not count, since it is usually a floor.
+		case w.isFixedCaseResult(i) && w.anyWord(value.from, " CASE "):
+			// One branch of the CASE assigns a fixed value.
 			return assignment{column: column}
 		case w.lowerName(i) != column:
 		case w.punct(i-1, '.') && w.isBase(span{i - 2, i + 1}, value):
@@ -155,13 +166,23 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 	return a
 }
 
+// isFixedCaseResult reports whether token i is a THEN or ELSE whose result is a single literal or placeholder. A 0 does
+// not count, since it is usually a floor.
+func (s *source) isFixedCaseResult(i int) bool {
+	if !s.anyWord(i, " THEN ELSE ") || !s.isValue(i+1) {
+		return false
+	}
+	return s.text(i+1) != "0" && s.anyWord(i+2, " WHEN ELSE END ")
+}
+
 // isBase reports whether the value of expression is derived from part. That is the case if part is the whole
 // expression, an operand of arithmetic, or an argument of a function that adjusts a value, such as CONCAT or DATE_ADD.
 func (s *source) isBase(part, expression span) bool {
 	isOperator := func(i int) bool {
 		return i < expression.to && s.tokens[i].kind == tokenPunct && strings.Contains("+-*/%|&^", s.text(i))
 	}
-	switch function := part.from - 2; {
+	function := part.from - 2 // the function's name, if part is the first argument of a call
+	switch {
 	case part == expression, isOperator(part.from - 1), isOperator(part.to), s.word(part.from-1, "NOT"):
 		return true
 	case s.punct(part.to, ':') && s.punct(part.to+1, ':'): // part::type

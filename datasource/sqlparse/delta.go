@@ -17,7 +17,7 @@ type Delta struct {
 // deltas returns the assignments of an UPDATE that have the form of a Delta. The SET clause ends before token setEnd.
 func (w *walker) deltas(head int) (all []Delta) {
 	set := 0
-	for set < head && !(w.word(set, "SET") && w.tokens[set].depth == 0) {
+	for set < head && !w.isTopLevelWord(set, "SET") {
 		set++
 	}
 	for _, p := range w.splitAt(span{set + 1, head}, ',') {
@@ -74,10 +74,14 @@ func (w *walker) withoutCast(p span) span {
 	if list, ok := w.argumentsOf(p, "CAST"); ok && w.word(list.from+1, "AS") {
 		return span{list.from, list.from + 1}
 	}
-	if parts := w.splitAt(p, ':'); len(parts) == 3 && parts[1].empty() {
-		if size := (span{parts[2].from + 1, p.to}); size.empty() || w.unwrapped(size) != size {
-			return w.unwrapped(parts[0])
-		}
+	parts := w.splitAt(p, ':')
+	if len(parts) != 3 || !parts[1].empty() {
+		return p
+	}
+	// Only a size in parentheses may follow the type's name, as in numeric(9, 2).
+	size := span{parts[2].from + 1, p.to}
+	if size.empty() || w.unwrapped(size) != size {
+		return w.unwrapped(parts[0])
 	}
 	return p
 }
@@ -98,9 +102,15 @@ func (w *walker) terms(p span, minus bool) (all []term) {
 	from := p.from
 	sign := minus
 	for i := p.from + 1; i < p.to; i++ {
-		if w.tokens[i].depth == w.tokens[p.from].depth && (w.punct(i, '+') || w.punct(i, '-')) && w.endsOperand(i-1) {
-			all = append(all, w.terms(span{from, i}, sign)...)
-			from, sign = i+1, minus != w.punct(i, '-')
+		isPlusOrMinus := w.punct(i, '+') || w.punct(i, '-')
+		if !isPlusOrMinus || w.tokens[i].depth != w.tokens[p.from].depth || !w.endsOperand(i-1) {
+			continue
+		}
+		all = append(all, w.terms(span{from, i}, sign)...)
+		from = i + 1
+		sign = minus
+		if w.punct(i, '-') {
+			sign = !minus
 		}
 	}
 	if from == p.from {

@@ -50,7 +50,10 @@ func WithLimit(d schema.Dialect, mode Mode, query, limit string) (string, error)
 	}
 	whole := span{0, len(s.tokens)}
 	found, _ := s.sections(0)
-	if whole.empty() || (&walker{source: s}).unwrapped(whole) != whole || !found[sectionLimit].empty() || s.outerWord(0, "FETCH") >= 0 {
+	w := &walker{source: s}
+	inParentheses := w.unwrapped(whole) != whole
+	hasLimit := !found[sectionLimit].empty() || s.outerWord(0, "FETCH") >= 0
+	if whole.empty() || inParentheses || hasLimit {
 		return query, nil
 	}
 	if lock := found[sectionLock]; !lock.empty() {

@@ -41,17 +41,20 @@ type dialect struct {
 	wrapped bool
 	// lockless is set if the database does not know FOR UPDATE. The clause is then removed before the statement runs.
 	lockless bool
-	// procedural is set if the body of a function may use DO, EXECUTE (…) and COPY. updatesJoins is set if UPDATE may
-	// be followed by a join in parentheses.
-	procedural, updatesJoins bool
-	// userVariables is set if := assigns a user variable, instead of naming a function's argument. executableComments
-	// is set if the server may run the text inside /*! … */.
-	userVariables, executableComments bool
+	// procedural is set if the body of a function may use DO, EXECUTE (…) and COPY.
+	procedural bool
+	// updatesJoins is set if UPDATE may be followed by a join in parentheses.
+	updatesJoins bool
+	// userVariables is set if := assigns a user variable, instead of naming a function's argument.
+	userVariables bool
+	// executableComments is set if the server may run the text inside /*! … */.
+	executableComments bool
 	// inTable is set if IN may be followed by a table name.
 	inTable bool
-	// pipesAreOr is set if || may mean OR. backslashEscapes is set if a backslash in an ordinary string escapes the
-	// next byte.
-	pipesAreOr, backslashEscapes bool
+	// pipesAreOr is set if || may mean OR.
+	pipesAreOr bool
+	// backslashEscapes is set if a backslash in an ordinary string escapes the next byte.
+	backslashEscapes bool
 	// clientCharsets is set if a SET statement can change the character set in which the following statements are
 	// scanned.
 	clientCharsets bool

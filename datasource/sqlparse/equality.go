@@ -49,8 +49,10 @@ func (s *source) setEqualities(tables ...*Statement) {
 // conjuncts splits a condition at its top-level ANDs. It returns nil if the span is a subquery, or has an operator with
 // a lower precedence than AND, such as OR.
 func (w *walker) conjuncts(p span) (all []span) {
-	depth, from := w.tokens[p.from].depth, p.from
-	cases, betweens := 0, 0
+	depth := w.tokens[p.from].depth
+	from := p.from
+	cases := 0    // the number of CASE expressions that are open
+	betweens := 0 // the number of BETWEENs whose AND is still to come
 	for i := p.from; i < p.to; i++ {
 		switch {
 		case w.tokens[i].depth != depth || w.punct(i-1, '.'):
@@ -92,7 +94,8 @@ func (w *walker) unwrapped(p span) span {
 // equality parses "column = value", "value = column" or "column IN (value, …)".
 func (w *walker) equality(p span) (Equality, bool) {
 	for i := p.from; i < p.to; i++ {
-		left, right := span{p.from, i}, span{i + 1, p.to}
+		left := span{p.from, i}
+		right := span{i + 1, p.to}
 		switch {
 		case w.tokens[i].depth != w.tokens[p.from].depth:
 		case w.word(i, "IN"):

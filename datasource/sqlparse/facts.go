@@ -35,17 +35,21 @@ func (s *source) facts(kind Kind) Facts {
 	where := found[sectionWhere]
 	f := Facts{HasSubquery: s.word(0, "WITH"), Conjuncts: (&walker{source: s}).countConjuncts(where)}
 	for i, t := range s.tokens {
-		if lock, end := s.lockAt(i); end > i && t.depth == 0 {
-			f.Lock = lock
-		} else if end > i {
-			f.NestedLock = true
+		if lock, end := s.lockAt(i); end > i {
+			if t.depth == 0 {
+				f.Lock = lock
+			} else {
+				f.NestedLock = true
+			}
 		}
 		inWhere := where.from <= i && i < where.to
 		if s.subqueryAt(i, kind) {
 			f.HasSubquery = true
 			f.WhereHasSubquery = f.WhereHasSubquery || inWhere
 		}
-		f.WhereDivides = f.WhereDivides || inWhere && s.punct(i, '/')
+		if inWhere && s.punct(i, '/') {
+			f.WhereDivides = true
+		}
 		if returning := found[sectionReturning]; returning.from <= i && i < returning.to {
 			if name, ok := s.name(i); ok && !s.punct(i+1, '.') {
 				f.Returned = append(f.Returned, name)
@@ -53,9 +57,15 @@ func (s *source) facts(kind Kind) Facts {
 				f.Returned = append(f.Returned, "*")
 			}
 		}
-		f.ChangesSession = f.ChangesSession || s.changesSessionAt(i, kind)
-		f.UsesInsertID = f.UsesInsertID || s.isName(i, "last_insert_id")
-		f.SetsSQLMode = f.SetsSQLMode || s.isName(i, "sql_mode") && s.word(0, "SET")
+		if s.changesSessionAt(i, kind) {
+			f.ChangesSession = true
+		}
+		if s.isName(i, "last_insert_id") {
+			f.UsesInsertID = true
+		}
+		if s.isName(i, "sql_mode") && s.word(0, "SET") {
+			f.SetsSQLMode = true
+		}
 	}
 	return f
 }

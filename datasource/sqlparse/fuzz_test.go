@@ -106,10 +106,13 @@ func checkUsable(t *testing.T, d schema.Dialect, st *sqlparse.Statement) {
 		checkJoined(t, d, st)
 		return
 	}
-	if st.Where.SQL == "" || st.Kind == sqlparse.Delete && d == schema.PostgreSQL { // its WHERE need not mean the same
+	if st.Where.SQL == "" {
 		return
 	}
-	// The image query repeats the WHERE: there it must mean the same.
+	if st.Kind == sqlparse.Delete && d == schema.PostgreSQL {
+		return // AT gets the deleted rows from RETURNING, so the WHERE clause need not be repeatable.
+	}
+	// The image query repeats the WHERE clause, so the clause must parse in the same way in another statement.
 	again, err := parse(d, "UPDATE t SET a = 0 WHERE "+st.Where.SQL)
 	require.NoError(t, err)
 	assert.Equal(t, st.Where.SQL, again.Where.SQL)

@@ -42,7 +42,9 @@ func (s *Source) Join(st *Statement, verb, keyword string) bool {
 	if begin < 0 || first < 0 {
 		return false
 	}
-	for first++; src.word(first, "LOW_PRIORITY") || src.word(first, "IGNORE"); first++ {
+	first++
+	for src.word(first, "LOW_PRIORITY") || src.word(first, "IGNORE") {
+		first++
 	}
 	_, end := src.sections(first)
 	if verb == "UPDATE" {
@@ -52,13 +54,15 @@ func (s *Source) Join(st *Statement, verb, keyword string) bool {
 	if end <= first || !where.empty() && where.from <= end {
 		return false
 	}
-	st.Joined.From, st.Where = src.asChanged(span{first, end}), src.asChanged(where)
+	st.Joined.From = src.asChanged(span{first, end})
+	st.Where = src.asChanged(where)
 	if begin > 0 {
 		st.Joined.With = src.asChanged(span{1, begin})
 	}
 	st.Joined.Before = src.expr(span{0, len(src.tokens)})
 	if !where.empty() {
-		st.Joined.Before, st.Joined.Where = src.expr(span{0, where.from - 1}), src.expr(where)
+		st.Joined.Before = src.expr(span{0, where.from - 1})
+		st.Joined.Where = src.expr(where)
 	}
 	return true
 }
@@ -67,7 +71,10 @@ func (s *Source) Join(st *Statement, verb, keyword string) bool {
 // -1 if there is none.
 func (s *source) outerWord(i int, word string) int {
 	for ; i >= 0 && i < len(s.tokens); i++ {
-		if s.tokens[i].depth == 0 && s.tokens[i].kind == tokenWord && strings.EqualFold(s.text(i), word) && !s.punct(i-1, '.') {
+		if s.tokens[i].depth != 0 || s.tokens[i].kind != tokenWord {
+			continue
+		}
+		if strings.EqualFold(s.text(i), word) && !s.punct(i-1, '.') {
 			return i
 		}
 	}

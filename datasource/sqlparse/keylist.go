@@ -14,8 +14,11 @@ type KeyList struct {
 // keyList parses the conjunct p as a KeyList. ok is false if the conjunct has another form.
 func (w *walker) keyList(p span) (l KeyList, ok bool) {
 	at := p.from
-	for at < p.to && (w.tokens[at].depth != w.tokens[p.from].depth || !w.word(at, "IN") && !w.punct(at, '=')) {
-		at++
+	for ; at < p.to; at++ {
+		isOperator := w.word(at, "IN") || w.punct(at, '=')
+		if isOperator && w.tokens[at].depth == w.tokens[p.from].depth {
+			break
+		}
 	}
 	if at == p.from || at+1 >= p.to {
 		return l, false

@@ -1,7 +1,5 @@
 package sqlparse
 
-import "slices"
-
 // Listed describes the rows of an INSERT, as far as its text shows them. See Statement.Listed. The number of values in
 // each row is not checked.
 type Listed struct {
@@ -47,11 +45,13 @@ func (w walker) selectList() *Listed {
 	l := &Listed{Rows: make([][]Value, 1), Conflict: max(w.st.Conflict, Skip)}
 	end := len(w.tokens)
 	for i := len(w.tokens) - 1; i > w.at; i-- {
-		is := func(word string) bool { return w.tokens[i].depth == 0 && w.word(i, word) }
+		if w.tokens[i].depth != 0 {
+			continue
+		}
 		switch {
-		case slices.ContainsFunc([]string{"UNION", "EXCEPT", "INTERSECT"}, is):
+		case w.isOneOf(i, []string{"UNION", "EXCEPT", "INTERSECT"}):
 			return nil
-		case slices.ContainsFunc([]string{"FROM", "WHERE", "ON", "RETURNING"}, is):
+		case w.isOneOf(i, []string{"FROM", "WHERE", "ON", "RETURNING"}):
 			end = i
 		}
 	}

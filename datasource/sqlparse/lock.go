@@ -45,8 +45,13 @@ func (s *source) lockAt(i int) (lock Lock, end int) {
 	default:
 		return Lock{}, i
 	}
-	for more := w.accept("OF", ""); more; {
-		more = (w.acceptPunct(',') || w.acceptPunct('.')) && w.accept("")
+	if w.accept("OF", "") {
+		// Skip the rest of the list of tables, whose names may be qualified.
+		for w.acceptPunct(',') || w.acceptPunct('.') {
+			if !w.accept("") {
+				break
+			}
+		}
 	}
 	switch {
 	case w.accept("NOWAIT"):

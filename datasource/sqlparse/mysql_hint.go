@@ -12,7 +12,8 @@ func WithHint(mode Mode, query, hint string) string {
 	if at < 0 {
 		return query
 	}
-	head, rest := query[:at], query[at:]
+	head := query[:at]
+	rest := query[at:]
 	if own, ok := strings.CutPrefix(strings.TrimSpace(rest), "/*+"); ok {
 		// Merge with the existing hints, because the server reads only one hint comment.
 		return head + " /*+ " + hint + " " + own
@@ -35,13 +36,11 @@ func mainSelectEnd(mode Mode, query string) int {
 		return -1
 	}
 	w := walker{source: s}
-	for w.acceptPunct('(') {
-	}
+	w.skipOpeningParentheses()
 	if _, _, err := w.withClause(); err != nil {
 		return -1
 	}
-	for w.acceptPunct('(') {
-	}
+	w.skipOpeningParentheses()
 	if !w.word(w.at, "SELECT") {
 		return -1
 	}

@@ -53,14 +53,16 @@ func Operands(sql string) map[int]bool {
 
 // isOperand reports whether an arithmetic operator is next to token i, ignoring any parentheses around the token.
 func (s *source) isOperand(i int) bool {
-	before, after := i-1, i+1
+	before := i - 1
 	for s.punct(before, '(') {
 		before--
 	}
+	after := i + 1
 	for s.punct(after, ')') {
 		after++
 	}
-	return slices.ContainsFunc([]byte("+-*/%"), func(operator byte) bool { return s.punct(before, operator) || s.punct(after, operator) })
+	isAdjacent := func(operator byte) bool { return s.punct(before, operator) || s.punct(after, operator) }
+	return slices.ContainsFunc([]byte("+-*/%"), isAdjacent)
 }
 
 // mayKeepState reports whether the statement contains one of the typingWords, or a placeholder among the arguments of a

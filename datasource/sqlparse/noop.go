@@ -11,14 +11,14 @@ func AssignsNothing(d schema.Dialect, sql string) bool {
 		return false
 	}
 	i := 1
-	for i < len(s.tokens) && !(s.word(i, "SET") && s.tokens[i].depth == 0) {
+	for i < len(s.tokens) && !s.isTopLevelWord(i, "SET") {
 		i++
 	}
 	for s.assignsItself(i + 1) {
-		i += 4
+		i += 4 // from SET or a comma to the token after "column = column"
 		if !s.punct(i, ',') {
-			ends := []string{"WHERE", "ORDER", "LIMIT", "RETURNING"}
-			return i == len(s.tokens) || s.punct(i, ';') || s.isOneOf(i, ends)
+			nextClauses := []string{"WHERE", "ORDER", "LIMIT", "RETURNING"}
+			return i == len(s.tokens) || s.punct(i, ';') || s.isOneOf(i, nextClauses)
 		}
 	}
 	return false

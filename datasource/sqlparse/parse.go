@@ -76,8 +76,9 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	case st.Kind == Insert:
 		st.insert = sql[:src.tokens[len(src.tokens)-1].end]
 		st.rules = rules
-		if at := src.outerWord(0, "SELECT"); d == schema.MySQL && at >= 0 {
-			st.Listed = walker{source: src, st: st, at: at}.selectList()
+		selectAt := src.outerWord(0, "SELECT")
+		if d == schema.MySQL && selectAt >= 0 {
+			st.Listed = walker{source: src, st: st, at: selectAt}.selectList()
 		}
 	case st.Joined == nil:
 		found, head := src.sections(0)

@@ -99,19 +99,29 @@ func postgresString(s *scanner) error {
 		return Refuse("a U& literal, whose escape character may be any", "write the letters themselves, or use E'…'")
 	case letter != 'u' && strings.HasPrefix(rest, "'"):
 		s.at++
-		err := s.quoted(tokenString, '\'', start, letter == 'e')
-		for err == nil && letter == 'e' {
-			gap := continuedString.FindString(s.sql[s.at:])
-			if gap == "" {
-				break
-			}
-			s.at = s.at + len(gap) - 1
-			s.tokens = s.tokens[:len(s.tokens)-1]
-			err = s.quoted(tokenString, '\'', start, true)
+		if letter == 'e' {
+			return postgresEscapeString(s, start)
 		}
-		return err
+		return s.quoted(tokenString, '\'', start, false)
 	}
 	return s.bareWord()
+}
+
+// postgresEscapeString scans an E'…' string and any continuations on later lines as one token. The token begins
+// at offset start, and the scanner is at the opening quote.
+func postgresEscapeString(s *scanner, start int) error {
+	for {
+		if err := s.quoted(tokenString, '\'', start, true); err != nil {
+			return err
+		}
+		gap := continuedString.FindString(s.sql[s.at:])
+		if gap == "" {
+			return nil
+		}
+		// Move to the continuation's opening quote, and drop the token. The next iteration adds a longer token.
+		s.at += len(gap) - 1
+		s.tokens = s.tokens[:len(s.tokens)-1]
+	}
 }
 
 // postgresDollar scans a placeholder such as $1, or a dollar-quoted string such as $tag$…$tag$.
@@ -161,7 +171,8 @@ func postgresRepeatable(w *walker, where span) (bool, error) {
 		return true, nil // The rows come from RETURNING, not from a separate query.
 	}
 	for i := where.from; i < where.to; i++ {
-		if name := strings.ToLower(w.text(i)); w.tokens[i].kind == tokenWord && postgresVolatile[name] && w.punct(i+1, '(') {
+		name := strings.ToLower(w.text(i))
+		if w.tokens[i].kind == tokenWord && postgresVolatile[name] && w.punct(i+1, '(') {
 			return false, Refuse("a WHERE with "+strings.ToUpper(name)+", which may select other rows when it runs again", RemedyArgument)
 		}
 	}
@@ -173,7 +184,9 @@ func postgresExplain(w *walker) error {
 	w.at++
 	options := w.parenthesized()
 	for i := range w.tokens {
-		if name, _ := w.name(i); name == "analyze" && i < options.to || w.word(i, "ANALYZE") || w.word(i, "ANALYSE") {
+		name, _ := w.name(i)
+		isAnalyzeOption := name == "analyze" && i < options.to // in the list of options, the word may be quoted
+		if isAnalyzeOption || w.word(i, "ANALYZE") || w.word(i, "ANALYSE") {
 			return Refuse("EXPLAIN ANALYZE executes the statement", "leave ANALYZE out")
 		}
 	}
@@ -205,7 +218,8 @@ func postgresSet(w *walker) error {
 	if err != nil {
 		return err
 	}
-	if all := w.word(0, "RESET") && name == "all"; all || postgresSettings[strings.ToLower(name)] {
+	resetsAll := w.word(0, "RESET") && name == "all"
+	if resetsAll || postgresSettings[strings.ToLower(name)] {
 		return Refuse("the setting "+name+" changes the meaning of the session's statements", RemedyOutside)
 	}
 	return local(w)

@@ -50,7 +50,8 @@ func (w *walker) locksAt(i int) bool {
 // table's rows, it gets the kind Read.
 func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	w.st.Kind = SelectForUpdate
-	lock, from := found[sectionLock], w.from()
+	lock := found[sectionLock]
+	from := w.from()
 	w.st.ForUpdateSuffix = w.expr(lock).SQL
 	if w.lockless {
 		if err := w.leaveOut(lock); err != nil {
@@ -128,7 +129,7 @@ func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
 				all = append(all, one.st)
 			}
 		}
-		for w.at < end && !(w.tokens[w.at].depth == 0 && (w.punct(w.at, ',') || w.word(w.at, "JOIN"))) {
+		for w.at < end && !w.isTopLevelPunct(w.at, ',') && !w.isTopLevelWord(w.at, "JOIN") {
 			w.at++
 		}
 	}
@@ -141,7 +142,9 @@ func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
 // named returns the names that follow FOR UPDATE OF in a locking clause.
 func (w *walker) named(lock span) (names []string) {
 	for i := lock.from; i < lock.to; i++ {
-		if len(names) > 0 && w.punct(i, ',') || len(names) == 0 && w.word(i, "OF") {
+		beginsList := len(names) == 0 && w.word(i, "OF")
+		continuesList := len(names) > 0 && w.punct(i, ',')
+		if beginsList || continuesList {
 			name, _ := w.name(i + 1)
 			names = append(names, name)
 		}
@@ -163,11 +166,16 @@ func (w *walker) leaveOut(lock span) error {
 // groups reports whether a SELECT combines rows, by GROUP BY, DISTINCT or an aggregate in its select list. from is the
 // index of its FROM.
 func (w *walker) groups(found [sectionCount]span, from int) bool {
-	grouped := !found[sectionGroup].empty()
-	for i := range from {
-		grouped = grouped || w.tokens[i].depth == 0 && w.word(i, "SELECT", "DISTINCT") || aggregates[strings.ToLower(w.text(i))] && w.punct(i+1, '(')
+	if !found[sectionGroup].empty() {
+		return true
 	}
-	return grouped
+	for i := range from {
+		callsAggregate := aggregates[strings.ToLower(w.text(i))] && w.punct(i+1, '(')
+		if callsAggregate || w.isTopLevelWord(i, "SELECT", "DISTINCT") {
+			return true
+		}
+	}
+	return false
 }
 
 // aggregates is the set of SQLite's aggregate functions.

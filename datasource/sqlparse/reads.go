@@ -1,7 +1,6 @@
 package sqlparse
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -84,9 +83,14 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		return nil, err
 	}
 	src, err := scan(rules, sql)
-	if err != nil || kind == Local && !src.word(0, "SET") && !src.word(0, "DO") && !src.word(0, "CREATE") {
+	if err != nil {
 		return nil, err
 	}
+	localMayHoldQuery := src.word(0, "SET") || src.word(0, "DO") || src.word(0, "CREATE")
+	if kind == Local && !localMayHoldQuery {
+		return nil, nil
+	}
+
 	r := &readFinder{source: src, added: map[int]string{}, writes: kind == Insert || kind == Update || kind == Delete}
 	if kind == Local {
 		r.refuse("a query within another statement", "run it by itself")
@@ -158,8 +162,11 @@ type block struct {
 	folds bool
 }
 
-func (r *readFinder) refuse(what, remedy string) {
-	r.Refusal = cmp.Or(r.Refusal, error(Refuse(what, remedy)))
+// refuse sets r.Refusal, unless an earlier refusal has been recorded.
+func (r *readFinder) refuse(reason, remedy string) {
+	if r.Refusal == nil {
+		r.Refusal = Refuse(reason, remedy)
+	}
 }
 
 // anyWord reports whether token i is one of the keywords in words, and is not used as a name. words must be in upper
@@ -184,7 +191,7 @@ func (r *readFinder) findBlocks() {
 	r.ctes = map[string][]span{}
 	for i := range r.tokens {
 		w := walker{source: r.source, at: i}
-		switch _, named := r.name(i + 1); {
+		switch {
 		case r.punct(i-1, '.'):
 		case r.word(i, "SELECT"):
 			r.addBlock(r.rest(i))
@@ -207,7 +214,7 @@ func (r *readFinder) findBlocks() {
 			r.refuse("SQL_CALC_FOUND_ROWS", "use COUNT(*)")
 		case r.snapshots && r.word(i, "FOR", "", "OF"): // The tables that OF does not list would be read from the snapshot.
 			r.refuse("a locking clause with OF", "leave OF out")
-		case named && (r.word(i, "TABLE") && !r.word(i-1, "TEMP") && !r.word(i-1, "TEMPORARY") || r.lockless && r.word(i, "IN")):
+		case r.tableAsQueryAt(i):
 			r.refuse("a table in the place of a query", "write SELECT … FROM")
 			b := block{whole: r.rest(i)}
 			r.addItems(&b, span{i + 1, i + 2})
@@ -216,13 +223,28 @@ func (r *readFinder) findBlocks() {
 	}
 }
 
+// tableAsQueryAt reports whether token i introduces a table name that stands for a query, as in "TABLE t" or SQLite's
+// "x IN t".
+func (r *readFinder) tableAsQueryAt(i int) bool {
+	if _, isName := r.name(i + 1); !isName {
+		return false
+	}
+	if r.word(i, "TABLE") {
+		return !r.word(i-1, "TEMP") && !r.word(i-1, "TEMPORARY")
+	}
+	return r.lockless && r.word(i, "IN")
+}
+
 // refuseJoin records a refusal if the UPDATE, DELETE or MERGE in the span change joins its table with other tables.
 func (r *readFinder) refuseJoin(change span) {
 	b := block{whole: change}
-	list := 0
+	beginsClause := func(i int) bool {
+		return r.tokens[i].depth == r.tokens[change.from].depth && !r.word(i-1, "DISTINCT") &&
+			r.anyWord(i, " UPDATE FROM INTO USING SET WHERE WHEN ORDER LIMIT RETURNING ")
+	}
+	list := 0 // where the current list of tables begins, or 0 outside of such a list
 	for i := change.from; i <= change.to; i++ {
-		if i < change.to && (r.tokens[i].depth != r.tokens[change.from].depth || r.word(i-1, "DISTINCT") ||
-			!r.anyWord(i, " UPDATE FROM INTO USING SET WHERE WHEN ORDER LIMIT RETURNING ")) {
+		if i < change.to && !beginsClause(i) {
 			continue
 		}
 		if list > 0 {
@@ -248,7 +270,8 @@ func (r *readFinder) isCTE(i int) bool {
 // addBlock records the SELECT in the span whole, if it reads any tables.
 func (r *readFinder) addBlock(whole span) {
 	for i := whole.from; i < whole.to; i++ {
-		if r.word(i, "ON", "DUPLICATE", "KEY") || r.word(i, "ON", "CONFLICT") && !r.punct(i+2, '.') {
+		isOnConflict := r.word(i, "ON", "CONFLICT") && !r.punct(i+2, '.')
+		if isOnConflict || r.word(i, "ON", "DUPLICATE", "KEY") {
 			whole.to = i
 		}
 	}
@@ -263,10 +286,12 @@ func (r *readFinder) addBlock(whole span) {
 	}
 	found, end := own.sections(from)
 	b := block{
-		whole: whole, matching: span{whole.from + from, whole.from + max(end, found[sectionWhere].to)},
-		folds: from == 1 || own.folds(from),
+		whole:    whole,
+		matching: span{whole.from + from, whole.from + max(end, found[sectionWhere].to)},
+		folds:    from == 1 || own.folds(from), // from is 1 if the select list is empty
 	}
-	if r.addItems(&b, span{b.matching.from + 1, whole.from + end}); len(b.tables) == 0 {
+	r.addItems(&b, span{b.matching.from + 1, whole.from + end})
+	if len(b.tables) == 0 {
 		return
 	}
 	if b.items == 1 {
@@ -284,21 +309,28 @@ func (r *readFinder) addItems(b *block, list span) {
 	for w := (walker{source: r.source, at: list.from}); w.at < list.to; w.at++ {
 		b.items++
 		w.accept("LATERAL")
-		switch first := w.at; {
+		first := w.at
+		switch {
 		case w.punct(first, '('):
-			if inside := w.parenthesized(); w.punct(inside.from, '(') || !w.queryNext(inside.from) {
+			inside := w.parenthesized()
+			if w.punct(inside.from, '(') || !w.queryNext(inside.from) {
 				r.addItems(b, inside)
 			}
 		case w.punct(first+1, '(') && !w.word(first, "ONLY"), w.punct(first+1, '.') && w.punct(first+3, '('): // a function
 		case r.isCTE(first), r.snapshots && w.word(first, "DUAL"):
 		default:
 			w.st = &Statement{Kind: SelectForUpdate}
-			r.Refusal = cmp.Or(r.Refusal, w.table())
-			if r.snapshots && w.st.Alias != "" && w.anyWord(w.at-1, " USE FORCE IGNORE PARTITION STRAIGHT_JOIN ") ||
-				w.st.Alias != "" && w.at > list.to {
-				// The supposed alias is a keyword, such as the start of a subquery's next clause.
-				w.st.Alias = ""
-				w.at = w.at - 1
+			err := w.table()
+			if r.Refusal == nil {
+				r.Refusal = err
+			}
+			// The supposed alias may be a keyword: a MySQL table option, or the start of a subquery's next clause.
+			if w.st.Alias != "" {
+				isMySQLKeyword := r.snapshots && w.anyWord(w.at-1, " USE FORCE IGNORE PARTITION STRAIGHT_JOIN ")
+				if isMySQLKeyword || w.at > list.to {
+					w.st.Alias = ""
+					w.at--
+				}
 			}
 			b.tables = append(b.tables, w.st)
 		}
@@ -379,7 +411,8 @@ func (r *readFinder) describe(b block, lock span) Select {
 	sel.Keys = &keys
 	sel.Inline = !r.writes && !b.folds && r.tokens[b.whole.from].depth == 0
 	if sel.Inline {
-		keys.Head, keys.Tail = r.without(span{0, b.matching.from}, lock)+", ", " "+r.without(span{b.matching.from, b.whole.to}, lock)
+		keys.Head = r.without(span{0, b.matching.from}, lock) + ", "
+		keys.Tail = " " + r.without(span{b.matching.from, b.whole.to}, lock)
 		return sel
 	}
 	for i := b.matching.from; i < b.matching.to; i++ {
@@ -398,14 +431,19 @@ func (r *readFinder) describe(b block, lock span) Select {
 // isOuter reports whether token i qualifies a column with a table that appears only outside of b, which makes b a
 // correlated subquery. An unqualified reference is not detected here. It makes the query for b's keys fail instead.
 func (r *readFinder) isOuter(b block, i int) (outer bool) {
+	if !r.punct(i+1, '.') {
+		return false
+	}
 	name, _ := r.name(i)
+	hasName := func(t *Statement) bool { return strings.EqualFold(t.Qualifier(), name) }
 	for _, other := range r.blocks {
-		if r.punct(i+1, '.') && slices.ContainsFunc(other.tables, func(t *Statement) bool { return strings.EqualFold(t.Qualifier(), name) }) {
-			if b.whole.from <= other.whole.from && other.whole.to <= b.whole.to {
-				return false
-			}
-			outer = true
+		if !slices.ContainsFunc(other.tables, hasName) {
+			continue
 		}
+		if b.whole.from <= other.whole.from && other.whole.to <= b.whole.to {
+			return false // the table belongs to b, or to one of its subqueries
+		}
+		outer = true
 	}
 	return outer
 }

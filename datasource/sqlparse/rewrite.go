@@ -28,7 +28,8 @@ func (st *Statement) WithDefaults(parse func(string, Mode) (*Statement, error), 
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
 		at := list.column(name)
 		for i, row := range list.rows {
-			if at >= len(columns) || st.Rows[i][at].Kind == ValueDefault {
+			isOmitted := at >= len(columns)
+			if isOmitted || st.Rows[i][at].Kind == ValueDefault {
 				row[at] = defaults[name]
 			}
 		}
@@ -124,7 +125,7 @@ func (st *Statement) WithAssignment(text, assignment string) (string, bool) {
 		switch {
 		case i > end && t.kind == tokenParam, s.punct(i, ':') && s.punct(i+1, '='):
 			return "", false
-		case st.Head != "" && i < end && t.depth == 0 && s.word(i, "RETURNING") && !s.punct(i-1, '.'):
+		case st.Head != "" && i < end && s.isTopLevelWord(i, "RETURNING") && !s.punct(i-1, '.'):
 			end = i
 		}
 	}

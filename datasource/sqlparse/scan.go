@@ -222,8 +222,11 @@ func (s *scanner) numberFollowsDot() bool {
 	if s.at+1 >= len(s.sql) || !isDigit(s.sql[s.at+1]) {
 		return false
 	}
-	n := len(s.tokens)
-	afterName := n > 0 && s.tokens[n-1].end == s.at && s.tokens[n-1].kind <= tokenQuoted
+	if len(s.tokens) == 0 {
+		return true
+	}
+	last := s.tokens[len(s.tokens)-1]
+	afterName := last.end == s.at && (last.kind == tokenWord || last.kind == tokenQuoted)
 	return !afterName
 }
 
@@ -233,9 +236,9 @@ func (s *scanner) number() {
 	start := s.at
 	for ; s.at < len(s.sql); s.advance() {
 		c := s.sql[s.at]
-		previous := s.sql[s.at-min(1, s.at-start)]
-		sign := (c == '+' || c == '-') && (previous == 'e' || previous == 'E') && !isHex(s.sql[start:s.at])
-		if !isWordByte(c) && c != '.' && !sign {
+		previous := s.sql[max(s.at-1, start)]
+		isExponentSign := (c == '+' || c == '-') && (previous == 'e' || previous == 'E') && !isHex(s.sql[start:s.at])
+		if !isWordByte(c) && c != '.' && !isExponentSign {
 			break
 		}
 	}
@@ -304,6 +307,16 @@ func (s *source) word(i int, keywords ...string) bool {
 		}
 	}
 	return true
+}
+
+// isTopLevelWord is like word, but also requires that token i is outside of all parentheses.
+func (s *source) isTopLevelWord(i int, keywords ...string) bool {
+	return s.word(i, keywords...) && s.tokens[i].depth == 0
+}
+
+// isTopLevelPunct is like punct, but also requires that token i is outside of all parentheses.
+func (s *source) isTopLevelPunct(i int, c byte) bool {
+	return s.punct(i, c) && s.tokens[i].depth == 0
 }
 
 // isOneOf reports whether token i is any of these keywords.

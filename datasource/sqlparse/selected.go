@@ -52,8 +52,10 @@ func (s *Source) Select() (Expr, bool) {
 		switch {
 		case src.word(i, "ON", "DUPLICATE", "KEY"), src.word(i, "RETURNING") && !src.punct(i-1, '.'):
 			end = i
-		case src.word(i, "FOR", "UPDATE"), src.word(i, "FOR", "SHARE"), src.word(i, "LOCK", "IN"), src.word(i, "UNION"), src.word(i, "EXCEPT"), src.word(i, "INTERSECT"):
-			locked = true // the query already has a locking clause, or cannot take one
+		case src.word(i, "FOR", "UPDATE"), src.word(i, "FOR", "SHARE"), src.word(i, "LOCK", "IN"):
+			locked = true // the query already has a locking clause
+		case src.word(i, "UNION"), src.word(i, "EXCEPT"), src.word(i, "INTERSECT"):
+			locked = true // the query cannot take a locking clause
 		}
 	}
 	query := src.asChanged(span{begin, end})

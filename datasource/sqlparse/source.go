@@ -43,9 +43,11 @@ func (s *source) rowAlias() span {
 			return span{}
 		}
 		if listed && s.punct(i-1, ')') && s.word(i, "AS") {
-			end := i + 2
-			if s.punct(end, '(') {
-				for end++; end < len(s.tokens) && s.tokens[end].depth > 0; end++ {
+			end := i + 2           // after AS and the alias
+			if s.punct(end, '(') { // the list of column aliases
+				end++
+				for end < len(s.tokens) && s.tokens[end].depth > 0 {
+					end++
 				}
 				end++
 			}
@@ -89,7 +91,8 @@ func (s *Source) text(end int) string {
 		if strings.EqualFold(word, "VALUE") && s.calls(i) {
 			word = "VALUES" // the parser does not know MariaDB's function VALUE
 		}
-		if s.names != "" && t.kind == tokenWord && !s.calls(i) && strings.Contains(s.names, " "+strings.ToUpper(word)+" ") {
+		mayNeedQuotes := s.names != "" && t.kind == tokenWord && !s.calls(i)
+		if mayNeedQuotes && strings.Contains(s.names, " "+strings.ToUpper(word)+" ") {
 			word = "`" + word + "`"
 		}
 		b.WriteString(word)
@@ -147,7 +150,7 @@ func (s *Source) OnlyReads() bool {
 	for s.src.punct(first, '(') {
 		first++
 	}
-	if !s.src.word(first, "SELECT") && !s.src.word(first, "WITH") && !s.src.word(first, "VALUES") && !s.src.word(first, "TABLE") {
+	if !s.src.isOneOf(first, []string{"SELECT", "WITH", "VALUES", "TABLE"}) {
 		return false
 	}
 	for i := range s.src.tokens {

@@ -74,7 +74,10 @@ func IsOneStatement(mode Mode, sql string) bool {
 // the whole text.
 func FromFirstPlaceholder(sql string) string {
 	s, err := scanAll(mysql[0], sql)
-	if err != nil || DependsOnMode(sql) {
+	if err != nil {
+		return sql
+	}
+	if DependsOnMode(sql) {
 		return sql
 	}
 	for _, t := range s.tokens {

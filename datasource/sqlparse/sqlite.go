@@ -46,7 +46,9 @@ func sqliteComment(s *scanner) error {
 // sqlitePlaceholder scans "?" and "?1". A bare "?" gets the highest number so far, plus one.
 func sqlitePlaceholder(s *scanner) error {
 	start := s.at
-	for s.at++; s.at < len(s.sql) && isDigit(s.sql[s.at]); s.at++ {
+	s.at++
+	for s.at < len(s.sql) && isDigit(s.sql[s.at]) {
+		s.at++
 	}
 	if s.at == start+1 {
 		s.at = start
@@ -62,7 +64,9 @@ func sqlitePlaceholder(s *scanner) error {
 // does the same.
 func sqliteNamed(s *scanner) error {
 	start := s.at
-	for s.at++; s.at < len(s.sql) && isWordByte(s.sql[s.at]); s.at++ {
+	s.at++
+	for s.at < len(s.sql) && isWordByte(s.sql[s.at]) {
+		s.at++
 	}
 	name := s.sql[start:s.at]
 	number, known := s.names[name]
@@ -119,10 +123,14 @@ func sqliteRepeatable(w *walker, where span) (bool, error) {
 		case "current_time", "current_date", "current_timestamp":
 			again = false
 		case "random", "randomblob", "last_insert_rowid":
-			again = again && !call
+			if call {
+				again = false
+			}
 		default:
-			before, dated := sqliteDates[name]
-			again = again && !(dated && call && w.readsClock(i+2, before))
+			before, isDateFunction := sqliteDates[name]
+			if again && isDateFunction && call && w.readsClock(i+2, before) {
+				again = false
+			}
 		}
 	}
 	return again, nil
@@ -159,13 +167,18 @@ func sqlitePragma(w *walker) error {
 	w.st.Kind = Local
 	w.at++
 	name, err := w.identifier("a name")
-	if err == nil && w.acceptPunct('.') {
-		name, err = w.identifier("a name")
-	}
 	if err != nil {
 		return err
 	}
-	if w.at < len(w.tokens) && !(w.punct(w.at, '(') && sqlitePragmas[strings.ToLower(name)]) {
+	if w.acceptPunct('.') { // The first name was the schema.
+		name, err = w.identifier("a name")
+		if err != nil {
+			return err
+		}
+	}
+	hasArgument := w.at < len(w.tokens)
+	isReadOnly := w.punct(w.at, '(') && sqlitePragmas[strings.ToLower(name)]
+	if hasArgument && !isReadOnly {
 		return Refuse("a PRAGMA that changes a setting", RemedyOutside)
 	}
 	return nil

@@ -88,8 +88,11 @@ func (s *source) writtenTable(verb int) (table string, ok bool) {
 	case s.word(verb, "UPDATE"):
 		return table, s.word(next, "SET") || s.word(next, "", "SET") || s.word(next, "AS", "", "SET")
 	case s.word(verb, "DELETE"):
+		if !s.updatesJoins { // not MySQL
+			return table, true
+		}
 		// In MySQL's DELETE a FROM … and DELETE FROM a, b USING …, the names may be aliases of other tables.
-		return table, !s.updatesJoins || s.word(at-1, "FROM") && !s.punct(next, ',') && !s.word(next, "USING")
+		return table, s.word(at-1, "FROM") && !s.punct(next, ',') && !s.word(next, "USING")
 	case s.word(verb, "TRUNCATE"):
 		return table, next == len(s.tokens)
 	}

@@ -20,7 +20,8 @@ func WithoutValues(d schema.Dialect, mode Mode, sql string) string {
 func (s *source) withoutValues() string {
 	var b strings.Builder
 	for i, t := range s.tokens {
-		if s.isValue(i-2) && s.punct(i-1, ',') && s.isValue(i) || s.isValue(i-1) && s.punct(i, ',') && s.isValue(i+1) {
+		// Of a list such as "1, 2, 3", keep only the first value.
+		if s.isCommaBetweenValues(i) || s.isCommaBetweenValues(i-1) {
 			continue
 		}
 		if i > 0 && s.tokens[i-1].end < t.start {
@@ -35,6 +36,11 @@ func (s *source) withoutValues() string {
 	return b.String()
 }
 
+func (s *source) isCommaBetweenValues(i int) bool {
+	return s.isValue(i-1) && s.punct(i, ',') && s.isValue(i+1)
+}
+
+// isValue reports whether token i is a string, a number or a placeholder.
 func (s *source) isValue(i int) bool {
 	if i < 0 || i >= len(s.tokens) {
 		return false

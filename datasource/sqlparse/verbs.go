@@ -15,9 +15,14 @@ func Verb(d schema.Dialect, sql string) string {
 		for end < len(sql) && isWordByte(sql[end]) {
 			end++
 		}
-		rules, err := dialectOf(d, 0)
-		if end > 0 || sql == "" || err != nil {
+		if end > 0 || sql == "" {
 			return strings.ToUpper(sql[:end])
+		}
+
+		// No word comes next. Skip a comment, and give up on anything else.
+		rules, err := dialectOf(d, 0)
+		if err != nil {
+			return ""
 		}
 		s := scanner{source: source{dialect: rules, sql: sql}}
 		if s.next() != nil || len(s.tokens) > 0 { // a comment leaves no token

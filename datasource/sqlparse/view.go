@@ -26,7 +26,7 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 	from := src.from()
 	for begin := 1; begin < from; {
 		end := begin
-		for end < from && !(src.tokens[end].depth == 0 && src.punct(end, ',')) {
+		for end < from && !src.isTopLevelPunct(end, ',') {
 			end++
 		}
 		v.Columns = append(v.Columns, src.shown(begin, end))
@@ -44,8 +44,10 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 		v.Table, ok = src.name(at + 1)
 		at += 2
 	}
-	clause := func(i int) bool { return i >= len(src.tokens) || src.word(i, "WHERE") || src.word(i, "ORDER", "BY") }
-	return v, ok && (clause(at) || clause(at+1)), nil // there may be an alias
+	endsFromClause := func(i int) bool {
+		return i >= len(src.tokens) || src.word(i, "WHERE") || src.word(i, "ORDER", "BY")
+	}
+	return v, ok && (endsFromClause(at) || endsFromClause(at+1)), nil // there may be an alias
 }
 
 // shown parses the result column of a view in the tokens [begin, end).
@@ -54,8 +56,12 @@ func (s *source) shown(begin, end int) (c ViewColumn) {
 	if end-begin > 2 && s.word(end-2, "AS") {
 		end -= 2
 	}
-	for i := begin; i < end; i++ {
-		if _, name := s.name(i); (i-begin)%2 == 0 && !name || (i-begin)%2 == 1 && !s.punct(i, '.') {
+	// The view shows a column of the base table only if names and dots alternate, as in schema.table.column.
+	for i := begin; i < end; i += 2 {
+		if _, isName := s.name(i); !isName {
+			return c
+		}
+		if i+1 < end && !s.punct(i+1, '.') {
 			return c
 		}
 	}

@@ -8,7 +8,8 @@ import (
 // walk parses a statement of PostgreSQL or SQLite into st. It reads only enough to find the statement's kind, table and
 // clauses. The database checks the rest when the statement runs.
 func walk(src *source, st *Statement) error {
-	if last := len(src.tokens) - 1; src.tokens[last].depth != 0 || src.punct(last, '(') || src.punct(last, '[') {
+	last := len(src.tokens) - 1
+	if src.tokens[last].depth != 0 || src.punct(last, '(') || src.punct(last, '[') {
 		return src.syntaxAt(len(src.sql), "a parenthesis does not close")
 	}
 	read := src.statements[strings.ToUpper(src.text(0))]
@@ -52,6 +53,13 @@ func (w *walker) acceptPunct(c byte) bool {
 	return true
 }
 
+// skipOpeningParentheses consumes all opening parentheses that come next.
+func (w *walker) skipOpeningParentheses() {
+	for w.punct(w.at, '(') {
+		w.at++
+	}
+}
+
 // unexpected returns an ErrSyntax which says that wanted is missing at the current position.
 func (w *walker) unexpected(wanted string) error {
 	if w.at >= len(w.tokens) {
@@ -62,8 +70,10 @@ func (w *walker) unexpected(wanted string) error {
 
 // skip advances to the next punctuation mark c at the given depth, or to the parenthesis that closes that depth.
 func (w *walker) skip(depth int, c byte) {
-	for w.at < len(w.tokens) && w.tokens[w.at].depth >= depth && !(w.tokens[w.at].depth == depth && w.punct(w.at, c)) {
-		w.at++
+	for ; w.at < len(w.tokens) && w.tokens[w.at].depth >= depth; w.at++ {
+		if w.tokens[w.at].depth == depth && w.punct(w.at, c) {
+			return
+		}
 	}
 }
 
@@ -128,8 +138,10 @@ func (w *walker) aliasNext() bool {
 	if _, ok := w.name(w.at); !ok || w.st.Kind == Insert {
 		return false
 	}
-	_, width := w.sectionAt(w.at)
-	return width == 0 && (w.tokens[w.at].kind == tokenQuoted || !strings.Contains(notAliases, " "+strings.ToUpper(w.text(w.at))+" "))
+	if _, width := w.sectionAt(w.at); width != 0 {
+		return false
+	}
+	return w.tokens[w.at].kind == tokenQuoted || !strings.Contains(notAliases, " "+strings.ToUpper(w.text(w.at))+" ")
 }
 
 // value classifies the expression in v as a placeholder, a literal, NULL, DEFAULT or a ValueExpr.
@@ -141,7 +153,8 @@ func (w *walker) value(v span) Value {
 	if v.to-v.from != 1 {
 		return Value{Kind: ValueExpr}
 	}
-	t, text := w.tokens[v.from], w.text(v.from)
+	t := w.tokens[v.from]
+	text := w.text(v.from)
 	switch t.kind {
 	case tokenParam:
 		return Value{Kind: ValueParam, Param: t.param}

@@ -56,7 +56,8 @@ func (w *walker) parenthesized() span {
 		return span{}
 	}
 	inside := span{w.at, w.at}
-	for depth := w.tokens[w.at-1].depth; inside.to < len(w.tokens) && w.tokens[inside.to].depth > depth; {
+	depth := w.tokens[w.at-1].depth
+	for inside.to < len(w.tokens) && w.tokens[inside.to].depth > depth {
 		inside.to++
 	}
 	w.at = inside.to + 1
@@ -73,8 +74,7 @@ func (s *source) proveRead(i, depth int) error {
 		return Refuse("WITH clauses nested more than 1,000 deep", "list the queries in one clause")
 	}
 	w := walker{source: s, at: i}
-	for w.acceptPunct('(') {
-	}
+	w.skipOpeningParentheses()
 	ctes, _, err := w.withClause()
 	switch {
 	case err != nil:

@@ -49,7 +49,7 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 		return nil, err
 	}
 	w := &walker{source: src}
-	if !w.word(0, "WITH") && !w.word(0, "INSERT") && !w.word(0, "UPDATE") && !w.word(0, "MERGE") {
+	if !w.isOneOf(0, []string{"WITH", "INSERT", "UPDATE", "MERGE"}) {
 		return nil, nil
 	}
 	ctes, recursive, err := w.withClause()
@@ -120,14 +120,17 @@ func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
 		unusable[own] = depends || q.Changes != nil
 		if !unusable[own] {
 			reads = append(reads, q.Text)
-		} else if !depends && w.word(body.from, "DELETE") {
-			text := w.textOf(body.from, body.to)
-			if len(reads) > 0 {
-				text = with + strings.Join(reads, ", ") + " " + text
-			}
-			if one, err := w.change(text); err == nil {
-				all.Queries[i].Standalone = one.st
-			}
+			continue
+		}
+		if depends || !w.word(body.from, "DELETE") {
+			continue
+		}
+		text := w.textOf(body.from, body.to)
+		if len(reads) > 0 {
+			text = with + strings.Join(reads, ", ") + " " + text
+		}
+		if one, err := w.change(text); err == nil {
+			all.Queries[i].Standalone = one.st
 		}
 	}
 }
@@ -161,8 +164,10 @@ func (w *walker) queryOf(from, to int) (q Query, err error) {
 		}
 	}
 	q.Results, err = one.results()
-	if err != nil && from > 0 && w.tokens[from].depth > 0 {
-		return q, err // Only a WITH query needs named results. No other query reads the columns of the main statement.
+	// Only a WITH query needs named results. No other query reads the columns of the main statement.
+	isWithQuery := from > 0 && w.tokens[from].depth > 0
+	if err != nil && isWithQuery {
+		return q, err
 	}
 	return q, nil
 }
@@ -186,18 +191,23 @@ func (w *walker) results() (names []string, err error) {
 	clause := found[sectionReturning]
 	for from := clause.from; from < clause.to; {
 		to := from
-		for to < clause.to && !(w.tokens[to].depth == 0 && w.punct(to, ',')) {
+		for to < clause.to && !w.isTopLevelPunct(to, ',') {
 			to++
 		}
 		name, ok := w.name(to - 1)
 		qualifier, _ := w.name(from)
-		constant := to-from == 1 && !ok && !w.punct(from, '*')
+		length := to - from
+		isConstant := length == 1 && !ok && !w.punct(from, '*')
+		// A star is allowed only if it stands for the columns of the statement's own table.
+		coversOwnTable := length == 1 && w.st.Joined == nil || length == 3 && qualifier == w.st.Qualifier()
+		isColumn := length == 1 || length == 3 && w.punct(to-2, '.')
+		hasPlainName := ok && (isColumn || w.word(to-2, "AS"))
 		switch {
-		case constant:
+		case isConstant:
 			name = "?column?" // as PostgreSQL calls it
-		case w.punct(to-1, '*') && (to-from == 1 && w.st.Joined == nil || to-from == 3 && qualifier == w.st.Qualifier()):
+		case w.punct(to-1, '*') && coversOwnTable:
 			name = "*"
-		case !ok || !(to-from == 1 || to-from == 3 && w.punct(to-2, '.') || w.word(to-2, "AS")):
+		case !hasPlainName:
 			return nil, Refuse("a query of a WITH clause whose result columns have no plain names", remedyResults)
 		}
 		names = append(names, name)
@@ -209,7 +219,10 @@ func (w *walker) results() (names []string, err error) {
 // conflictAt reports whether an ON CONFLICT clause begins at token i, as opposed to a join condition that starts with
 // the name "conflict".
 func (w *walker) conflictAt(i int) bool {
-	return w.tokens[i].depth == 0 && w.word(i, "ON", "CONFLICT") && (w.punct(i+2, '(') || w.word(i+2, "DO") || w.word(i+2, "ON", "CONSTRAINT"))
+	if !w.isTopLevelWord(i, "ON", "CONFLICT") {
+		return false
+	}
+	return w.punct(i+2, '(') || w.word(i+2, "DO") || w.word(i+2, "ON", "CONSTRAINT")
 }
 
 // insertWrapped parses the rest of an INSERT in a Wrapped statement. It skips the values, because RETURNING reports the
@@ -263,10 +276,17 @@ func (w *walker) merge() error {
 		if n+1 < len(begins) {
 			next = begins[n+1]
 		}
-		for w.at = i; w.at < next && !(w.tokens[w.at].depth == 0 && w.word(w.at, "THEN") && w.mergeVerb(w.at+1)); w.at++ {
+		w.at = i
+		for w.at < next && !(w.isTopLevelWord(w.at, "THEN") && w.mergeVerb(w.at+1)) {
+			w.at++
 		}
 		w.at++
-		one := walker{source: w.source, at: w.at + 2, own: w.own, st: &Statement{Schema: w.st.Schema, Table: w.st.Table, Alias: w.st.Alias}}
+		one := walker{
+			source: w.source,
+			at:     w.at + 2, // after UPDATE SET, the only action that is parsed further
+			own:    w.own,
+			st:     &Statement{Schema: w.st.Schema, Table: w.st.Table, Alias: w.st.Alias},
+		}
 		switch {
 		case w.word(w.at, "DO", "NOTHING"):
 			continue

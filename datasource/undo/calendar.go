@@ -42,17 +42,24 @@ func sqlText(t time.Time, layout string) string {
 // julian converts a number of days since 1970-01-01 to a date in the Julian calendar.
 func julian(days int64) (year, month, day int64) {
 	const epoch = 2440588 + 32082 // the number of days from 1 March 4801 BC to 1970-01-01
-	c := days + epoch
-	d := floor(4*c+3, 1461)
-	e := c - floor(1461*d, 4)
-	m := (5*e + 2) / 153
-	return d - 4800 + m/10, m + 3 - 12*(m/10), e - (153*m+2)/5 + 1
+	// The calculation uses years that begin on 1 March, so that a leap day is the last day of its year. Four years have
+	// 1461 days, and five months from March on have 153 days.
+	sinceEpoch := days + epoch
+	years := floor(4*sinceEpoch+3, 1461)
+	dayOfYear := sinceEpoch - floor(1461*years, 4)
+	monthsSinceMarch := (5*dayOfYear + 2) / 153
+	yearCarry := monthsSinceMarch / 10 // 1 for January and February, which belong to the next calendar year
+
+	year = years - 4800 + yearCarry
+	month = monthsSinceMarch + 3 - 12*yearCarry
+	day = dayOfYear - (153*monthsSinceMarch+2)/5 + 1
+	return year, month, day
 }
 
 // floor returns a divided by b, rounded towards negative infinity.
 func floor(a, b int64) int64 {
-	if q := a / b; a%b >= 0 {
-		return q
+	if a%b >= 0 {
+		return a / b
 	}
 	return a/b - 1
 }

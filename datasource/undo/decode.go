@@ -28,8 +28,9 @@ func (c Codec) Decode(content []byte) (Record, error) {
 // wantClass checks that class is one of the named Seata classes, in either ApachePackage or IOPackage.
 func wantClass(class string, names ...string) error {
 	for _, javaPackage := range []string{ApachePackage, IOPackage} {
-		path, ours := strings.CutPrefix(class, javaPackage)
-		if name, ok := strings.CutPrefix(path, classPath); ours && ok && slices.Contains(names, name) {
+		path, inPackage := strings.CutPrefix(class, javaPackage)
+		name, hasClassPath := strings.CutPrefix(path, classPath)
+		if inPackage && hasClassPath && slices.Contains(names, name) {
 			return nil
 		}
 	}
@@ -42,8 +43,11 @@ func (e Entry) check(sqlType string) error {
 	if e.Kind == 0 {
 		return undecodable("SQL type %q", sqlType)
 	}
-	if before, after := len(e.Before.Rows), len(e.After.Rows); e.Kind == sqlparse.Insert && before > 0 || e.Kind == sqlparse.Delete && after > 0 ||
-		e.Kind == sqlparse.Update && before != after {
+	before, after := len(e.Before.Rows), len(e.After.Rows)
+	switch {
+	case e.Kind == sqlparse.Insert && before > 0,
+		e.Kind == sqlparse.Delete && after > 0,
+		e.Kind == sqlparse.Update && before != after:
 		return undecodable("%s of table %s with %d rows before and %d after", sqlType, e.Table, before, after)
 	}
 	return nil

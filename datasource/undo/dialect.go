@@ -23,7 +23,14 @@ type dialect struct {
 type fieldEncoder func(c Codec, f image.Field, w wireField) (wireField, error)
 
 var dialects = map[schema.Dialect]dialect{
-	schema.MySQL:      {mysqlValues.insert, mysqlValues.update, Codec.mysqlBefore, Codec.mysqlAfter, mysqlForJava, true},
+	schema.MySQL: {
+		insert:           mysqlValues.insert,
+		update:           mysqlValues.update,
+		before:           Codec.mysqlBefore,
+		after:            Codec.mysqlAfter,
+		java:             mysqlForJava,
+		generatesForZero: true,
+	},
 	schema.PostgreSQL: {insert: (*rowSet).insertPostgres, update: (*rowSet).updatePostgres, java: postgresForJava},
 	schema.SQLite:     {insert: plainValues.insert, update: plainValues.update},
 }

@@ -28,7 +28,8 @@ func (c Codec) Encode(r Record) ([]byte, error) {
 	for i, e := range r.Entries {
 		w.comma(i).entry(e)
 	}
-	if w.raw(listEnd); w.err != nil {
+	w.raw(listEnd)
+	if w.err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnwritable, w.err)
 	}
 	return w.out, nil
@@ -95,14 +96,18 @@ func (w *writer) image(img image.Image, encode fieldEncoder) {
 		class = classEmpty
 	}
 	w.object(class).raw(`,"tableName":`).text(img.Table).raw(`,"rows":` + listStart)
-	for i := 0; i < len(img.Rows) && w.err == nil; i++ {
+	for i, row := range img.Rows {
+		if w.err != nil {
+			break
+		}
 		w.comma(i).object(classRow).raw(`,"fields":` + listStart)
-		for j, f := range img.Rows[i] {
+		for j, f := range row {
 			if err := w.comma(j).column(f, encode); err != nil {
 				w.fail(fmt.Errorf("table %s, column %s: %w", img.Table, f.Name, err))
 			}
 		}
-		if w.raw(listEnd); len(w.out) > MaxSize {
+		w.raw(listEnd)
+		if len(w.out) > MaxSize {
 			w.fail(fmt.Errorf("more than %d bytes; change fewer rows in one local transaction", MaxSize))
 		}
 	}
@@ -144,7 +149,12 @@ func (w *writer) object(class string) *writer {
 }
 
 // comma writes the comma before element i of a list, unless i is 0.
-func (w *writer) comma(i int) *writer { return w.raw(","[:min(i, 1)]) }
+func (w *writer) comma(i int) *writer {
+	if i > 0 {
+		w.raw(",")
+	}
+	return w
+}
 
 func (w *writer) raw(s string) *writer {
 	w.out = append(w.out, s...)

@@ -76,11 +76,13 @@ func (s *rowSet) chooseColumns(kind sqlparse.Kind) error {
 		if !ok {
 			return fmt.Errorf("table %s has lost the column %s since the undo record was written", s.t.Name, f.Name)
 		}
-		if c.Generated || kind == sqlparse.Update && (s.t.IsKey(f.Name) || c.Identity) {
+		isUnassignable := kind == sqlparse.Update && (s.t.IsKey(f.Name) || c.Identity)
+		if c.Generated || isUnassignable {
 			// These columns are computed, or the UPDATE cannot have changed them.
 			continue
 		}
-		s.columns, s.places = append(s.columns, c), append(s.places, i)
+		s.columns = append(s.columns, c)
+		s.places = append(s.places, i)
 	}
 	sameName := func(a, b image.Field) bool { return a.Name == b.Name }
 	for _, row := range s.rows {
@@ -164,7 +166,8 @@ func (v valueSyntax) update(s *rowSet) Statement {
 			st.Args = append(st.Args, key...)
 			result := "NULL" // a literal, because a NULL argument would have no type
 			if value := image.Arg(s.d, c, s.value(row, i)); value != nil {
-				result, st.Args = v.operand(c, value), append(st.Args, value)
+				result = v.operand(c, value)
+				st.Args = append(st.Args, value)
 			}
 			b.WriteString(" WHEN " + where + " THEN " + result)
 		}
@@ -179,8 +182,13 @@ func (v valueSyntax) update(s *rowSet) Statement {
 // integerKeys reports whether each key is a single integer. update can then write "CASE id WHEN ? THEN …", which is
 // several times faster than a full condition for each row.
 func (s *rowSet) integerKeys() bool {
-	return len(s.t.PrimaryKey) == 1 && !slices.ContainsFunc(s.keys, func(key []any) bool {
-		_, integer := key[0].(int64)
-		return !integer
-	})
+	if len(s.t.PrimaryKey) != 1 {
+		return false
+	}
+	for _, key := range s.keys {
+		if _, isInteger := key[0].(int64); !isInteger {
+			return false
+		}
+	}
+	return true
 }

@@ -85,18 +85,39 @@ func (c Codec) GoOnly(resourceID string, t *schema.Table, e Entry) bool {
 	if strings.HasPrefix(resourceID, "jdbc:mariadb:") {
 		types = mariaDBForJava
 	}
-	return e.Extension != "" || len(e.Settings)+len(e.Session) > 0 || t.Policies || !plainName(t.Schema) || !plainName(t.Name) ||
-		hasSideEffects(t, e) || rowsInterfere(t, e) ||
-		!c.javaHandles(types, t, e, javaWrites) || !c.javaHandles(types, t, e, javaCompares)
+	dependsOnSession := len(e.Settings) > 0 || len(e.Session) > 0 || t.Policies
+	if e.Extension != "" || dependsOnSession {
+		return true
+	}
+	if !plainName(t.Schema) || !plainName(t.Name) {
+		return true
+	}
+	if hasSideEffects(t, e) || rowsInterfere(t, e) {
+		return true
+	}
+	return !c.javaHandles(types, t, e, javaWrites) || !c.javaHandles(types, t, e, javaCompares)
 }
 
 // hasSideEffects reports whether a trigger or a foreign key acts on the statement or on its undo.
 func hasSideEffects(t *schema.Table, e Entry) bool {
-	fires := func(r schema.Trigger) bool {
-		return e.Kind == sqlparse.Update && r.Update || e.Kind != sqlparse.Update && (r.Insert || r.Delete)
+	if len(e.Shape.Cascades) > 0 {
+		return true
 	}
-	return len(e.Shape.Cascades) > 0 || e.Kind == sqlparse.Insert && len(t.Cascades(nil)) > 0 ||
-		slices.ContainsFunc(t.Triggers, fires) || slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Stamped })
+	if e.Kind == sqlparse.Insert && len(t.Cascades(nil)) > 0 { // An INSERT is undone by a DELETE, which may cascade.
+		return true
+	}
+	fires := func(r schema.Trigger) bool { return triggerFires(r, e.Kind) }
+	isStamped := func(c schema.Column) bool { return c.Stamped }
+	return slices.ContainsFunc(t.Triggers, fires) || slices.ContainsFunc(t.Columns, isStamped)
+}
+
+// triggerFires reports whether a statement of the given kind, or its undo, fires the trigger. INSERT and DELETE
+// undo each other.
+func triggerFires(trigger schema.Trigger, kind sqlparse.Kind) bool {
+	if kind == sqlparse.Update {
+		return trigger.Update
+	}
+	return trigger.Insert || trigger.Delete
 }
 
 // rowsInterfere reports whether Java might fail to undo an entry because its rows depend on each other.
@@ -118,36 +139,55 @@ func rowsInterfere(t *schema.Table, e Entry) bool {
 			return f.Key && strings.Contains(text, "_")
 		})
 	}
-	return slices.ContainsFunc(t.References, func(k schema.Reference) bool { return k.Table == t.Name }) ||
-		e.Kind == sqlparse.Update && slices.ContainsFunc(e.Assigned(), t.IsUnique) ||
-		len(t.PrimaryKey) > 1 && slices.ContainsFunc(rows, ambiguous)
+	refersToOwnTable := func(k schema.Reference) bool { return k.Table == t.Name }
+	if slices.ContainsFunc(t.References, refersToOwnTable) {
+		return true
+	}
+	if e.Kind == sqlparse.Update && slices.ContainsFunc(e.Assigned(), t.IsUnique) {
+		return true
+	}
+	return len(t.PrimaryKey) > 1 && slices.ContainsFunc(rows, ambiguous)
 }
 
 // javaHandles reports whether Java handles all values of one image correctly. It checks the before image if use is
 // javaWrites, and the after image if use is javaCompares. All rows of an image have the same columns.
 func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, use javaUse) bool {
 	img := e.After
-	inserts := e.Kind == sqlparse.Delete
 	if use == javaWrites {
 		img = e.Before
 	}
 	if len(img.Rows) == 0 {
 		return true
 	}
+	undoInserts := e.Kind == sqlparse.Delete
 	for i, f := range img.Rows[0] {
 		column, _ := t.Column(f.Name)
-		known := types[typeName(column)]
-		use := use
+		support := types[typeName(column)]
+		neededUse := use
 		if f.Key {
-			use = javaFindsBy
+			neededUse = javaFindsBy
 		}
-		if known.use < use || column.JDBCType == schema.JDBCDistinct || column.Hidden || column.Generated || inserts && column.Identity || !plainName(f.Name) {
+		if support.use < neededUse || column.JDBCType == schema.JDBCDistinct {
 			return false
 		}
+		isComputed := column.Generated || undoInserts && column.Identity
+		if column.Hidden || isComputed || !plainName(f.Name) {
+			return false
+		}
+
+		zeroIsRegenerated := undoInserts && column.AutoIncrement && dialects[c.Dialect].generatesForZero
 		for _, row := range img.Rows {
 			v := row[i].Value
-			regenerated := inserts && column.AutoIncrement && dialects[c.Dialect].generatesForZero && isZero(v)
-			if regenerated || v != nil && (f.Key && !fitsJDBCType(f.Type, v) || known.exact != nil && !known.exact(c, v)) {
+			if v == nil {
+				continue
+			}
+			if zeroIsRegenerated && isZero(v) {
+				return false
+			}
+			if f.Key && !fitsJDBCType(f.Type, v) {
+				return false
+			}
+			if support.exact != nil && !support.exact(c, v) {
 				return false
 			}
 		}
@@ -195,7 +235,8 @@ func ordinaryNumber(_ Codec, v any) bool {
 	if narrow, ok := v.(float32); ok {
 		f = float64(narrow)
 	}
-	return !math.IsNaN(f) && !math.IsInf(f, 0) && (f != 0 || !math.Signbit(f))
+	isNegativeZero := f == 0 && math.Signbit(f)
+	return !math.IsNaN(f) && !math.IsInf(f, 0) && !isNegativeZero
 }
 
 // parsedExactly reports whether MySQL parses all numbers in the text of a JSON document without loss. See documentMark.

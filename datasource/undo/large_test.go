@@ -60,9 +60,10 @@ func BenchmarkSmallRecord(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		e, err := NewEntry(schema.MySQL, table, sqlparse.Update, before, after)
-		if err == nil {
-			_, err = Codec{Dialect: schema.MySQL}.Encode(Record{XID: "127.0.0.1:8091:1", BranchID: 2, Entries: []Entry{e}})
+		if err != nil {
+			b.Fatal(err)
 		}
+		_, err = Codec{Dialect: schema.MySQL}.Encode(Record{XID: "127.0.0.1:8091:1", BranchID: 2, Entries: []Entry{e}})
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -21,8 +21,11 @@ import (
 func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
 	read := image.AsJavaReads(f.Type, f.Value)
 	w.Value, err = c.appendValue(w.Value, f.Type, read)
-	if err != nil || image.Equal(read, f.Value) {
+	if err != nil {
 		return w, err
+	}
+	if image.Equal(read, f.Value) {
+		return w, nil
 	}
 	if t, ok := f.Value.(image.Time); ok {
 		w.Value = c.withMillis(string(t), w.Value)

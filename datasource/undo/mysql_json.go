@@ -86,7 +86,8 @@ func numberLiteral(number string) string {
 	}
 	power, _ := strconv.Atoi(exponent) // 0 if there is no exponent
 	power -= len(fraction)
-	if len(strings.TrimLeft(whole+fraction, "0")) <= exactDigits && -exactPower <= power && power <= exactPower {
+	significantDigits := len(strings.TrimLeft(whole+fraction, "0"))
+	if significantDigits <= exactDigits && -exactPower <= power && power <= exactPower {
 		return ""
 	}
 	if !scientific {
@@ -96,10 +97,10 @@ func numberLiteral(number string) string {
 }
 
 func fitsInteger(number string) bool {
-	_, err := strconv.ParseInt(number, 10, 64)
-	if err != nil {
-		_, err = strconv.ParseUint(number, 10, 64)
+	if _, err := strconv.ParseInt(number, 10, 64); err == nil {
+		return true
 	}
+	_, err := strconv.ParseUint(number, 10, 64)
 	return err == nil
 }
 

@@ -147,8 +147,11 @@ func (c Codec) decodeObject(raw json.RawMessage) (any, error) {
 
 func decodeInterval(raw json.RawMessage) (any, error) {
 	w, err := decodeAs[wireInterval](raw)
-	if err != nil || w.Null {
+	if err != nil {
 		return nil, err
+	}
+	if w.Null {
+		return nil, nil
 	}
 	months := w.Years*12 + w.Months
 	for _, n := range []int64{w.Years, w.Months, w.Days, w.Hours, w.Minutes, w.WholeSeconds, w.MicroSeconds, months} {
@@ -169,8 +172,11 @@ func decodeUUID(raw json.RawMessage) (any, error) {
 	}
 	text = strings.ToLower(text)
 	for i, r := range text {
-		hyphen := i == 8 || i == 13 || i == 18 || i == 23
-		if hyphen != (r == '-') || !hyphen && !strings.ContainsRune("0123456789abcdef", r) {
+		allowed := "0123456789abcdef"
+		if i == 8 || i == 13 || i == 18 || i == 23 {
+			allowed = "-"
+		}
+		if !strings.ContainsRune(allowed, r) {
 			return nil, undecodable("%q is no UUID", text)
 		}
 	}
@@ -196,9 +202,15 @@ var arrayElements = map[string]struct {
 func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 	of, known := arrayElements[a.Elements]
 	elements, flat := splitArray(a.Text)
-	if !known || !flat || (of.class == classBigDecimal || of.class == classFloat || of.class == classDouble) && slices.ContainsFunc(elements, noNumber) {
+	if !known || !flat {
 		return appendJSON(dst, a.Text)
 	}
+	mayHoldNaN := of.class == classBigDecimal || of.class == classFloat || of.class == classDouble
+	if mayHoldNaN && slices.ContainsFunc(elements, noNumber) {
+		return appendJSON(dst, a.Text)
+	}
+
+	// A SerialArray lists its elements twice: with their classes in Elements, and mostly without them in Array.
 	outer := make([]json.RawMessage, len(elements))
 	inner := make([]json.RawMessage, len(elements))
 	for i, e := range elements {
@@ -211,11 +223,13 @@ func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 			outer[i] = value
 		}
 		inner[i] = outer[i]
-		if parts := [2]json.RawMessage{}; of.class != classBigDecimal && json.Unmarshal(outer[i], &parts) == nil && parts[1] != nil {
+		var parts [2]json.RawMessage // [class, value]
+		if of.class != classBigDecimal && json.Unmarshal(outer[i], &parts) == nil && parts[1] != nil {
 			inner[i] = parts[1] // Drop the element's class, because the array's class already implies it.
 		}
 	}
-	class := "[L" + of.class + ";"
+
+	class := "[L" + of.class + ";" // Java's name for an array of that class
 	w := wireArray{Class: c.javaPackage() + classPath + arrayClass, BaseType: of.jdbc, BaseName: a.Elements}
 	var err error
 	w.Elements, err = appendTyped(nil, class, outer)
@@ -238,8 +252,11 @@ func appendElement(dst []byte, class, text string) ([]byte, error) {
 		return appendJSON(dst, text == "t")
 	case classInteger, classShort, classLong:
 		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil || class == classInteger {
+		if err != nil {
 			return append(dst, text...), err
+		}
+		if class == classInteger { // Jackson writes an Integer without its class.
+			return append(dst, text...), nil
 		}
 		return appendTypedInt(dst, class, n), nil
 	case classFloat, classDouble:
@@ -247,7 +264,11 @@ func appendElement(dst []byte, class, text string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		return appendFloat(dst, class, f, map[string]int{classFloat: 32, classDouble: 64}[class])
+		bits := 64
+		if class == classFloat {
+			bits = 32
+		}
+		return appendFloat(dst, class, f, bits)
 	case classUUID:
 		return appendTyped(dst, class, text)
 	}
@@ -321,11 +342,15 @@ func (c Codec) decodeArray(raw json.RawMessage) (any, error) {
 // be confused, because no array has both a string and an array as its elements.
 func (c Codec) arrayText(raw json.RawMessage, class string, dimensions int) (string, error) {
 	elements, err := decodeAs[[]json.RawMessage](raw)
-	if err == nil && len(elements) == 2 && bytes.HasPrefix(elements[0], []byte(`"[`)) && elements[1][0] == '[' {
-		elements, err = decodeAs[[]json.RawMessage](elements[1])
-	}
 	if err != nil {
 		return "", err
+	}
+	hasArrayClass := len(elements) == 2 && bytes.HasPrefix(elements[0], []byte(`"[`)) && elements[1][0] == '['
+	if hasArrayClass {
+		elements, err = decodeAs[[]json.RawMessage](elements[1])
+		if err != nil {
+			return "", err
+		}
 	}
 	if elements == nil || dimensions == 0 {
 		return "", undecodable("an array without elements, or of more than %d dimensions", maxDimensions)
@@ -368,7 +393,10 @@ func elementText(v any) string {
 	case nil:
 		return "NULL"
 	case bool:
-		return fmt.Sprint(v)[:1]
+		if v {
+			return "t"
+		}
+		return "f"
 	case image.Decimal:
 		return withoutExponent(string(v))
 	case string:
@@ -389,7 +417,9 @@ func (s *rowSet) insertPostgres() Statement {
 	for i, c := range s.columns {
 		members[i] = image.Member(c, i)
 	}
-	return Statement{SQL: "INSERT INTO " + s.t.Quoted(s.d) + " (" + s.names() + ") OVERRIDING SYSTEM VALUE SELECT " + strings.Join(members, ", ") + " FROM " + from, Args: args}
+	query := "INSERT INTO " + s.t.Quoted(s.d) + " (" + s.names() + ") OVERRIDING SYSTEM VALUE SELECT " +
+		strings.Join(members, ", ") + " FROM " + from
+	return Statement{SQL: query, Args: args}
 }
 
 // updatePostgres builds one UPDATE that restores all rows. It joins the table by its key with a row set of the old
@@ -413,5 +443,7 @@ func (s *rowSet) updatePostgres() Statement {
 		}
 		return s.keys[row][column-len(s.columns)]
 	})
-	return Statement{SQL: "UPDATE " + s.t.Quoted(s.d) + ` AS "qiao:table" SET ` + strings.Join(set, ", ") + " FROM " + from + " WHERE " + strings.Join(where, " AND "), Args: args}
+	query := "UPDATE " + s.t.Quoted(s.d) + ` AS "qiao:table" SET ` + strings.Join(set, ", ") +
+		" FROM " + from + " WHERE " + strings.Join(where, " AND ")
+	return Statement{SQL: query, Args: args}
 }

@@ -41,8 +41,9 @@ func ShapeOf(t *schema.Table, kind sqlparse.Kind, before image.Image) Shape {
 		s.Columns[i] = [2]string{c.Name, declared}
 	}
 	for _, r := range t.Triggers {
-		fires := kind == sqlparse.Update && r.Update || kind != sqlparse.Update && (r.Insert || r.Delete)
-		s.Hidden = s.Hidden || fires && r.Name == schema.Unseen && !r.Trusted
+		if triggerFires(r, kind) && r.Name == schema.Unseen && !r.Trusted {
+			s.Hidden = true
+		}
 	}
 	for _, key := range (Entry{Kind: kind, Before: before}).NewCascades(t) {
 		s.Cascades = append(s.Cascades, cascadeName(key))
@@ -72,11 +73,12 @@ func cascadeName(key schema.Reference) string {
 // Assigned lists the columns of the before image that are not part of the key. It is never nil.
 func (e Entry) Assigned() []string {
 	names := []string{}
-	for _, row := range e.Before.Rows[:min(len(e.Before.Rows), 1)] {
-		for _, f := range row {
-			if !f.Key {
-				names = append(names, f.Name)
-			}
+	if len(e.Before.Rows) == 0 {
+		return names
+	}
+	for _, f := range e.Before.Rows[0] {
+		if !f.Key {
+			names = append(names, f.Name)
 		}
 	}
 	return names
@@ -87,7 +89,8 @@ func (w *writer) shape(s Shape) {
 	for i, c := range s.Columns {
 		w.comma(i).raw("[").text(c[0]).raw(",").text(c[1]).raw("]")
 	}
-	if w.raw("]"); s.OID != 0 {
+	w.raw("]")
+	if s.OID != 0 {
 		w.raw(`,"oid":`).number(int64(s.OID))
 	}
 	if s.Cascades != nil {

@@ -28,7 +28,7 @@ type reader struct {
 // readRecord decodes a record, which must take up all of content. The caller has checked that content is valid UTF-8.
 func (c Codec) readRecord(content []byte) (record Record, err error) {
 	d := jsontext.NewDecoder(bytes.NewBuffer(content), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
-	r := reader{d, c, map[string]string{}, new([]byte)}
+	r := reader{Decoder: d, c: c, known: map[string]string{}, value: new([]byte)}
 	var class string
 	err = r.object(func(name string) (err error) {
 		switch name {
@@ -45,10 +45,10 @@ func (c Codec) readRecord(content []byte) (record Record, err error) {
 		}
 		return r.SkipValue()
 	})
-	if err == nil {
-		err = wantClass(class, classLog)
-	}
 	if err != nil {
+		return Record{}, err
+	}
+	if err := wantClass(class, classLog); err != nil {
 		return Record{}, err
 	}
 	if _, err := r.ReadToken(); !errors.Is(err, io.EOF) {
@@ -90,10 +90,10 @@ func (r reader) entry(e *Entry) error {
 		}
 		return r.SkipValue()
 	})
-	if err == nil {
-		err = wantClass(class, classSQL)
-	}
 	if err != nil {
+		return err
+	}
+	if err := wantClass(class, classSQL); err != nil {
 		return err
 	}
 	e.Kind = kinds[sqlType]
@@ -115,10 +115,10 @@ func (r reader) image(which string, img *image.Image) error {
 		}
 		return r.SkipValue()
 	})
-	if err == nil {
-		err = wantClass(class, classRows, classEmpty)
-	}
 	if err != nil {
+		return fmt.Errorf("%s: %w", which, err)
+	}
+	if err := wantClass(class, classRows, classEmpty); err != nil {
 		return fmt.Errorf("%s: %w", which, err)
 	}
 	return nil
@@ -136,10 +136,10 @@ func (r reader) row(row *image.Row) error {
 		}
 		return r.SkipValue()
 	})
-	if err == nil {
-		err = wantClass(class, classRow)
+	if err != nil {
+		return err
 	}
-	return err
+	return wantClass(class, classRow)
 }
 
 func (r reader) field(f *image.Field) error {
@@ -160,9 +160,11 @@ func (r reader) field(f *image.Field) error {
 		case "type":
 			return r.any(&f.Type)
 		case "value", "exact":
+			// "exact" takes precedence over "value", whichever of them comes first.
 			value, err := r.ReadValue()
 			if name == "exact" || !exact {
-				*r.value, exact = append((*r.value)[:0], value...), name == "exact"
+				*r.value = append((*r.value)[:0], value...)
+				exact = name == "exact"
 			}
 			return err
 		case "utc":
@@ -171,10 +173,10 @@ func (r reader) field(f *image.Field) error {
 		}
 		return r.SkipValue()
 	})
-	if err == nil {
-		err = wantClass(class, classField)
-	}
 	if err != nil {
+		return err
+	}
+	if err := wantClass(class, classField); err != nil {
 		return err
 	}
 	f.Key = key == keyPrimary
@@ -216,10 +218,12 @@ func (r reader) text() (string, error) {
 		return s, nil
 	}
 	var s string
-	if err := json.Unmarshal(raw, &s); err != nil || len(raw) > longestKnown {
+	if err := json.Unmarshal(raw, &s); err != nil {
 		return s, err
 	}
-	r.known[string(raw)] = s
+	if len(raw) <= longestKnown {
+		r.known[string(raw)] = s
+	}
 	return s, nil
 }
 
@@ -264,11 +268,13 @@ func readList[T any](r reader, into *[]T, item func(*T) error) error {
 	return errors.Join(r.delimiter(']'), r.delimiter(']'))
 }
 
+// expectDelimiter consumes the next token, which must be the given bracket or brace.
 func (r reader) delimiter(want jsontext.Kind) error {
-	switch got, err := r.ReadToken(); {
-	case err != nil:
+	got, err := r.ReadToken()
+	if err != nil {
 		return err
-	case got.Kind() != want:
+	}
+	if got.Kind() != want {
 		return fmt.Errorf("%v where %v was expected", got, want)
 	}
 	return nil

@@ -180,9 +180,10 @@ func appendFloat(dst []byte, class string, f float64, bits int) ([]byte, error) 
 
 // appendDecimal encodes a BigDecimal. It keeps trailing zeros, because Java compares the scale too.
 func appendDecimal(dst []byte, s string) ([]byte, error) {
-	sign, digits := "", s
-	if strings.HasPrefix(s, "-") {
-		sign, digits = "-", s[1:]
+	sign := ""
+	digits, negative := strings.CutPrefix(s, "-")
+	if negative {
+		sign = "-"
 	}
 	for len(digits) > 1 && digits[0] == '0' && digits[1] >= '0' && digits[1] <= '9' {
 		digits = digits[1:] // strip the leading zeros of a ZEROFILL column
@@ -241,8 +242,12 @@ func (c Codec) moment(s string) (t time.Time, ok bool) { return parse(dateTimeLa
 // calendar.
 func parse(layout, s string, zone *time.Location) (t time.Time, ok bool) {
 	t, err := time.ParseInLocation(layout, s, zone)
-	var again [len(dateTimeLayout)]byte
-	return t, err == nil && string(t.AppendFormat(again[:0], layout)) == s && !beforeGregory(t)
+	if err != nil {
+		return t, false
+	}
+	var buffer [len(dateTimeLayout)]byte
+	formatsBack := string(t.AppendFormat(buffer[:0], layout)) == s
+	return t, formatsBack && !beforeGregory(t)
 }
 
 // firstZoned is the first year for which the java.sql classes apply a time zone's historical offsets.
@@ -321,13 +326,19 @@ func decodeAs[T any](raw json.RawMessage) (T, error) {
 
 // isPlain reports whether raw is a JSON string without escapes.
 func isPlain(raw json.RawMessage) bool {
-	return len(raw) > 1 && raw[0] == '"' && bytes.IndexByte(raw[1:], '"') == len(raw)-2 && bytes.IndexByte(raw, '\\') < 0
+	if len(raw) < 2 || raw[0] != '"' {
+		return false
+	}
+	closesAtEnd := bytes.IndexByte(raw[1:], '"') == len(raw)-2
+	return closesAtEnd && bytes.IndexByte(raw, '\\') < 0
 }
 
 // classAndValue splits a value of the form [class, value] into its two parts.
 func classAndValue(raw json.RawMessage) (class string, value json.RawMessage, err error) {
-	if i := bytes.IndexByte(raw, ','); i > 0 && isPlain(raw[1:i]) && bytes.IndexByte(raw[i+1:], ',') < 0 {
-		return string(raw[2 : i-1]), raw[i+1 : len(raw)-1], nil
+	// Fast path: the class has no escapes, and the only comma separates it from the value.
+	comma := bytes.IndexByte(raw, ',')
+	if comma > 0 && isPlain(raw[1:comma]) && bytes.IndexByte(raw[comma+1:], ',') < 0 {
+		return string(raw[2 : comma-1]), raw[comma+1 : len(raw)-1], nil
 	}
 	parts, err := decodeAs[[]json.RawMessage](raw)
 	if err != nil {
@@ -408,7 +419,13 @@ func (c Codec) decodeTemporal(class string, raw json.RawMessage) (any, error) {
 		return nil, err
 	}
 	if text, endless := endlessText[t.UnixMilli()]; endless {
-		return map[string]any{classSQLDate: image.Date(text), classTimestamp: image.Timestamp(text), classDateTime: image.DateTime(text)}[class], nil
+		switch class {
+		case classSQLDate:
+			return image.Date(text), nil
+		case classTimestamp:
+			return image.Timestamp(text), nil
+		}
+		return image.DateTime(text), nil
 	}
 	switch class {
 	case classSQLDate:

@@ -149,10 +149,11 @@ func ReadAll(rows driver.Rows) (all [][]any, err error) {
 	width := len(rows.Columns())
 	values := make([]driver.Value, width)
 	for {
-		switch err := rows.Next(values); {
-		case errors.Is(err, io.EOF):
+		err := rows.Next(values)
+		if errors.Is(err, io.EOF) {
 			return all, nil
-		case err != nil:
+		}
+		if err != nil {
 			return nil, err
 		}
 		row := make([]any, width)

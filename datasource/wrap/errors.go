@@ -100,27 +100,41 @@ const (
 	mysqlProxies = 9000 // ProxySQL errors
 )
 
-// mysqlStopped lists the errors with which a server reports that it is stopping a statement or a session, or that a
-// storage engine has failed. (1105 is "unknown error".) A COMMIT that fails with one of them may still have taken
-// effect.
+// mysqlAmbiguousErrors lists the errors with which a server reports that it is stopping a statement or a session, or
+// that a storage engine has failed. A COMMIT that fails with one of them may still have taken effect.
 //
 // A member that is leaving a replication group also returns the last two. It rolls back a transaction that it has
 // already sent to the other members, and they may commit that transaction.
-var mysqlStopped = []uint16{1053, 1105, 1180, 1317, 1927, 1969, 3100, 3101}
+var mysqlStopped = []uint16{
+	1053, // ER_SERVER_SHUTDOWN
+	1105, // ER_UNKNOWN_ERROR
+	1180, // ER_ERROR_DURING_COMMIT
+	1317, // ER_QUERY_INTERRUPTED
+	1927, // MariaDB's ER_CONNECTION_KILLED
+	1969, // MariaDB's ER_STATEMENT_TIMEOUT
+	3100, // ER_RUN_HOOK_ERROR
+	3101, // ER_TRANSACTION_ROLLBACK_DURING_COMMIT
+}
 
 // RefusedByMySQL reports whether err proves that the server rejected the statement, so that even a COMMIT or an XA
 // PREPARE has certainly not taken effect.
 func RefusedByMySQL(err error) bool {
 	n := MySQLNumber(err)
-	return n != 0 && n < mysqlProxies && (n < mysqlClients || n >= mysqlServers) && !slices.Contains(mysqlStopped, n)
+	if n == 0 || n >= mysqlProxies {
+		return false
+	}
+	isClientError := mysqlClients <= n && n < mysqlServers
+	return !isClientError && !slices.Contains(mysqlStopped, n)
 }
 
 // RefusedByPostgreSQL reports whether err proves that a PostgreSQL server rejected the statement; see [RefusedByMySQL].
 // An error that ends the session proves nothing, because it may come from a connection pooler that has lost its server.
 func RefusedByPostgreSQL(err error) bool {
-	if e := new(pgconn.PgError); errors.As(err, &e) && e.Severity != "ERROR" && e.SeverityUnlocalized != "ERROR" {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) && pgErr.Severity != "ERROR" && pgErr.SeverityUnlocalized != "ERROR" {
 		return false
 	}
+	// Class 08 is "connection exception", and class 57 is "operator intervention", such as a shutdown.
 	state := SQLState(err)
 	return state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
 }

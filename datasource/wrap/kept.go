@@ -21,8 +21,8 @@ type KeptRows struct {
 
 // columnType holds the driver's metadata for a result column.
 type columnType struct {
-	scan                     reflect.Type
-	database                 string
+	scanType                 reflect.Type
+	databaseType             string
 	length, precision, scale int64
 	nullable                 bool
 	// These flags say whether the driver reported the length, the nullability, and the precision and scale.
@@ -54,19 +54,23 @@ func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
 	defer func() { err = Also(err, inner.Close()) }()
 	kept, ours, err = keepSet(inner, own)
-	for sets, ok := inner.(driver.RowsNextResultSet); ok && err == nil && sets.HasNextResultSet(); {
-		err = sets.NextResultSet()
-		if errors.Is(err, io.EOF) {
-			return kept, ours, nil
-		}
-		if err == nil {
-			var next *KeptRows
-			next, _, err = keepSet(inner, 0)
-			kept.more = append(kept.more, next)
-		}
-	}
 	if err != nil {
 		return nil, nil, err
+	}
+	sets, supportsSets := inner.(driver.RowsNextResultSet)
+	for supportsSets && sets.HasNextResultSet() {
+		err := sets.NextResultSet()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		next, _, err := keepSet(inner, 0)
+		if err != nil {
+			return nil, nil, err
+		}
+		kept.more = append(kept.more, next)
 	}
 	return kept, ours, nil
 }
@@ -75,7 +79,8 @@ func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) 
 func Join(all []*KeptRows) *KeptRows {
 	joined := &KeptRows{}
 	for _, r := range all {
-		joined.more = append(append(joined.more, r), r.more...)
+		joined.more = append(joined.more, r)
+		joined.more = append(joined.more, r.more...)
 	}
 	_ = joined.NextResultSet() // fails only if all is empty; joined then has no columns
 	return joined
@@ -103,9 +108,11 @@ func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err erro
 		}
 		values := free[:len(names):len(names)]
 		free = free[len(names):]
-		if err := inner.Next(values); errors.Is(err, io.EOF) {
+		err := inner.Next(values)
+		if errors.Is(err, io.EOF) {
 			break
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, nil, err
 		}
 		for i, v := range values {
@@ -140,7 +147,8 @@ func splitRows(blocks [][]driver.Value, count, width, own int) (visible [][]driv
 }
 
 func describe(r *OwnedRows, i int) (t columnType) {
-	t.scan, t.database = r.ColumnTypeScanType(i), r.ColumnTypeDatabaseTypeName(i)
+	t.scanType = r.ColumnTypeScanType(i)
+	t.databaseType = r.ColumnTypeDatabaseTypeName(i)
 	t.length, t.hasLength = r.ColumnTypeLength(i)
 	t.nullable, t.knowsNull = r.ColumnTypeNullable(i)
 	t.precision, t.scale, t.has = r.ColumnTypePrecisionScale(i)
@@ -186,14 +194,17 @@ func (r *KeptRows) Filter(keep func(i int) bool) {
 }
 
 // Hide removes all columns from the result, but keeps the number of rows.
-func (r *KeptRows) Hide() { r.names, r.types = nil, nil }
+func (r *KeptRows) Hide() {
+	r.names = nil
+	r.types = nil
+}
 
 // Affected returns a driver.Result whose RowsAffected is the number of buffered rows.
 func (r *KeptRows) Affected() driver.Result { return driver.RowsAffected(len(r.rows)) }
 
-func (r *KeptRows) ColumnTypeScanType(i int) reflect.Type { return r.types[i].scan }
+func (r *KeptRows) ColumnTypeScanType(i int) reflect.Type { return r.types[i].scanType }
 
-func (r *KeptRows) ColumnTypeDatabaseTypeName(i int) string { return r.types[i].database }
+func (r *KeptRows) ColumnTypeDatabaseTypeName(i int) string { return r.types[i].databaseType }
 
 func (r *KeptRows) ColumnTypeLength(i int) (length int64, ok bool) {
 	return r.types[i].length, r.types[i].hasLength

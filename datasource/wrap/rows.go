@@ -22,10 +22,10 @@ func Watched(rows driver.Rows, failed func(error)) driver.Rows {
 	return scanning(&OwnedRows{Rows: rows, failed: failed})
 }
 
-func (r *OwnedRows) Next(dest []driver.Value) error { return r.tell(r.Rows.Next(dest)) }
+func (r *OwnedRows) Next(dest []driver.Value) error { return r.reportError(r.Rows.Next(dest)) }
 
 // reportError passes err to the onError hook, unless it is nil or io.EOF, and returns it.
-func (r *OwnedRows) tell(err error) error {
+func (r *OwnedRows) reportError(err error) error {
 	if err != nil && !errors.Is(err, io.EOF) && r.failed != nil {
 		r.failed(err)
 	}
@@ -39,7 +39,7 @@ func Owned(rows driver.Rows, release func(error) error) driver.Rows {
 }
 
 func (r *OwnedRows) Close() error {
-	err := r.tell(r.Rows.Close())
+	err := r.reportError(r.Rows.Close())
 	if r.Release == nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (r *OwnedRows) HasNextResultSet() bool {
 
 func (r *OwnedRows) NextResultSet() error {
 	if n, ok := r.Rows.(driver.RowsNextResultSet); ok {
-		return r.tell(n.NextResultSet())
+		return r.reportError(n.NextResultSet())
 	}
 	return io.EOF
 }

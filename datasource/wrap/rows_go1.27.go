@@ -21,7 +21,7 @@ var (
 	_ driver.RowsColumnScanner = (*keptScanningRows)(nil)
 )
 
-func (r *scanningRows) NextRow() error { return r.tell(r.scanner.NextRow()) }
+func (r *scanningRows) NextRow() error { return r.reportError(r.scanner.NextRow()) }
 
 func (r *scanningRows) ScanColumn(scan driver.ScanContext, index int, dest any) error {
 	return r.scanner.ScanColumn(scan, index, dest)
@@ -60,9 +60,14 @@ func (r *keptScanningRows) NextRow() error {
 func (r *keptScanningRows) ScanColumn(scan driver.ScanContext, index int, dest any) error {
 	value := r.row[index]
 	err := sql.ConvertAssign(scan, dest, value)
-	if _, own := dest.(sql.Scanner); err == nil || own {
+	if err == nil {
+		return nil
+	}
+	if _, isScanner := dest.(sql.Scanner); isScanner {
 		return err
 	}
+
+	// database/sql has no conversion for dest, so try to decode the value's text.
 	var text []byte
 	switch v := value.(type) {
 	case nil:
@@ -73,8 +78,8 @@ func (r *keptScanningRows) ScanColumn(scan driver.ScanContext, index int, dest a
 	default:
 		return err
 	}
-	if decoded := r.decode(r.types[index].database, text, dest); decoded != nil {
-		return errors.Join(err, decoded)
+	if decodeErr := r.decode(r.types[index].databaseType, text, dest); decodeErr != nil {
+		return errors.Join(err, decodeErr)
 	}
 	return nil
 }

@@ -87,7 +87,8 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	}
 	r := t.conn.res
 	tables, altered, err := r.db.touched(ctx, t.conn.session, *t.conn.at)
-	if err != nil || altered { // only these cases need a second connection
+	needsOtherSession := err != nil || altered
+	if needsOtherSession {
 		err = r.borrow(ctx, func(other querier) (err error) {
 			tables, _, err = r.db.touched(ctx, other, *t.conn.at)
 			return err
@@ -103,9 +104,10 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	if len(tables) == 0 {
 		return nil
 	}
-	for end := time.Now().Add(tableWait); ; {
+	deadline := time.Now().Add(tableWait)
+	for {
 		err := o.coordinator.CheckTables(ctx, t.xid, r.cfg.ResourceID, tables)
-		if !errors.Is(err, rm.ErrLockConflict) || time.Now().After(end) {
+		if !errors.Is(err, rm.ErrLockConflict) || time.Now().After(deadline) {
 			return err
 		}
 		if err := sleep.For(ctx, tablePoll); err != nil {
@@ -159,22 +161,29 @@ func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([
 	database := text(session[0][0])
 	mode := sqlparse.ModeOf(text(session[0][1]))
 	tables, functions, err := sqlparse.MySQL.Names(query, mode)
-	reads := reads(schema.MySQL, mode, query)
-	if err != nil && !reads {
+	isRead := reads(schema.MySQL, mode, query)
+	if err != nil && !isRead {
 		return nil, fmt.Errorf("%w: the tables of the statement are unknown: %w", ErrNotIsolated, err)
 	}
-	if err := d.refuseRoutines(ctx, s, functions); err != nil || reads {
+	if err := d.refuseRoutines(ctx, s, functions); err != nil {
 		return nil, err
 	}
+	if isRead {
+		return nil, nil
+	}
+
+	// Remove the database prefix from names such as "shop.orders".
 	for i, table := range tables {
-		schema, name, found := strings.Cut(table, ".")
-		if found && !strings.EqualFold(schema, database) {
+		prefix, name, found := strings.Cut(table, ".")
+		if found && !strings.EqualFold(prefix, database) {
 			return nil, fmt.Errorf("%w: the table %s is in another database; use a data source of that database", ErrNotIsolated, table)
 		}
 		if found {
 			tables[i] = name
 		}
 	}
+
+	// Follow foreign keys until no new table appears. The tables from index next on have not been followed yet.
 	for next := 0; next < len(tables); {
 		more, err := d.follow(ctx, s, tables[next:])
 		if err != nil {
@@ -227,10 +236,13 @@ func (d *mysqlDatabase) refuseRoutines(ctx context.Context, s querier, functions
 		return nil
 	}
 	rows, err := s.query(ctx, "SELECT routine_name FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name IN ("+literals(functions)+")")
-	if err == nil && len(rows) > 0 {
-		err = stored(text(rows[0][0]))
+	if err != nil {
+		return err
 	}
-	return err
+	if len(rows) > 0 {
+		return stored(text(rows[0][0]))
+	}
+	return nil
 }
 
 // stored returns the error for a statement that calls a stored routine.

@@ -115,7 +115,8 @@ func (r *registry) preparedIn(x string) (found []*branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, b := range r.branches {
-		if b.ended() && b.end == endedPrepared && (x == "" || b.name.xid == x) {
+		isPrepared := b.ended() && b.end == endedPrepared
+		if isPrepared && (x == "" || b.name.xid == x) {
 			found = append(found, b)
 		}
 	}

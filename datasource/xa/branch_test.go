@@ -355,7 +355,7 @@ func checkMismatch(t *testing.T, e *env) {
 	require.NoError(t, err)
 	_, err = tx.ExecContext(other, "UPDATE account SET balance = 0")
 	require.ErrorIs(t, err, xa.ErrMismatch)
-	_, err = tx.Exec("UPDATE account SET balance = 0") //nolint // it means the transaction it is called on
+	_, err = tx.Exec("UPDATE account SET balance = 0") //nolint // without a context, the statement belongs to the global transaction of tx
 	require.NoError(t, err)
 	require.NoError(t, tx.Rollback())
 	require.Empty(t, e.tc.of(x))

@@ -11,6 +11,8 @@ import (
 
 func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_' }
 
+func isDigit(c byte) bool { return c >= '0' && c <= '9' }
+
 // readVerbs holds the first keywords of statements that normally only read.
 var readVerbs = map[string]bool{"SELECT": true, "WITH": true, "TABLE": true, "VALUES": true,
 	"SHOW": true, "EXPLAIN": true, "DESCRIBE": true, "DESC": true}
@@ -24,25 +26,34 @@ func reads(d schema.Dialect, mode sqlparse.Mode, query string) bool {
 	}
 	if !pipeline.IsSingle(query) {
 		verbs, err := sqlparse.VerbsIn(d, mode, query)
-		if err != nil || slices.ContainsFunc(verbs, func(verb string) bool { return !readVerbs[sqlparse.Verb(d, verb)] }) {
+		if err != nil {
 			return false
 		}
-	}
-	upper := strings.ToUpper(query)
-	for _, word := range []string{"FOR", "LOCK", "INTO"} {
-		for rest := upper; ; {
-			i := strings.Index(rest, word)
-			if i < 0 {
-				break
-			}
-			before := i > 0 && (isLetter(rest[i-1]) || rest[i-1] >= '0' && rest[i-1] <= '9')
-			rest = rest[i+len(word):]
-			if !before && (rest == "" || !isLetter(rest[0])) {
+		for _, verb := range verbs {
+			if !readVerbs[sqlparse.Verb(d, verb)] {
 				return false
 			}
 		}
 	}
-	return true
+	upper := strings.ToUpper(query)
+	return !containsWord(upper, "FOR") && !containsWord(upper, "LOCK") && !containsWord(upper, "INTO")
+}
+
+// containsWord reports whether word occurs in query with no letter or digit before it, and no letter after it.
+func containsWord(query, word string) bool {
+	rest := query
+	for {
+		i := strings.Index(rest, word)
+		if i < 0 {
+			return false
+		}
+		startsWord := i == 0 || !(isLetter(rest[i-1]) || isDigit(rest[i-1]))
+		rest = rest[i+len(word):]
+		endsWord := rest == "" || !isLetter(rest[0])
+		if startsWord && endsWord {
+			return true
+		}
+	}
 }
 
 // endsTransaction reports whether a statement ends the transaction that it runs in. verb holds the statement's leading

@@ -1,7 +1,6 @@
 package xa
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -57,9 +56,18 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	tx.ctxErr = ctx.Err
 	// The methods of driver.Tx take no context. As in database/sql, the context of BeginTx applies to them.
 	return boundTx{
-		commit:   func() error { return c.blameContext(ctx, cmp.Or(tx.joined, tx).commit(ctx)) },
-		rollback: func() error { return cmp.Or(tx.joined, tx).rollback(ctx) },
+		commit:   func() error { return c.blameContext(ctx, tx.current().commit(ctx)) },
+		rollback: func() error { return tx.current().rollback(ctx) },
 	}, nil
+}
+
+// current returns the transaction that replaced t when t joined a global transaction, or t itself if it has not
+// joined one.
+func (t *localTx) current() *localTx {
+	if t.joined != nil {
+		return t.joined
+	}
+	return t
 }
 
 // boundTx implements driver.Tx with functions that are bound to the context of BeginTx.
@@ -116,7 +124,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 // If so, ExecContext and QueryContext handle driver.ErrSkip by preparing the statement themselves. If database/sql
 // retried it instead, one autocommit statement would create two branches.
 func (c *conn) inGlobal(ctx context.Context) bool {
-	return wrap.XID(ctx) != "" || c.tx != nil && c.tx.xid != ""
+	return wrap.XID(ctx) != "" || (c.tx != nil && c.tx.xid != "")
 }
 
 // blameContext applies wrap.BlameContext inside global transactions. Outside them, the driver's errors are returned
@@ -179,39 +187,52 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 			return nil
 		})
 	default:
-		var reads bool
-		err = c.call(ctx, func() (err error) {
-			reads, err = c.res.db.reads(ctx, c.session, st.query)
-			return err
-		})
-		if err != nil {
-			return nil, err
-		}
-		if reads {
-			owned, err := c.autocommitRead(ctx, run)
-			if err == nil || !c.res.db.refusedWrite(err) {
-				return owned, err
-			}
-			st.writes = true
-		}
-		err = c.autocommit(ctx, global, st, func() error {
-			if err := work(); err != nil {
-				return err
-			}
-			// Buffer the rows, so that the branch can be prepared before the query returns. Preparing it in the rows'
-			// Close would hide a failure, because callers ignore the error of Close.
-			kept, _, err := wrap.Keep(rows, 0)
-			if err != nil {
-				return err
-			}
-			rows = kept
-			return nil
-		})
+		rows, err = c.autocommitQuery(ctx, global, st, run)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return rows, nil
+}
+
+// autocommitQuery runs a query that is inside a global transaction, but outside any local transaction. A query
+// that looks like a plain read first runs in a read-only transaction, which needs no branch. If the database
+// rejects it as a write, it runs again in a branch.
+func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+	var isRead bool
+	err := c.call(ctx, func() (err error) {
+		isRead, err = c.res.db.reads(ctx, c.session, st.query)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if isRead {
+		rows, err := c.autocommitRead(ctx, run)
+		if err == nil {
+			return rows, nil
+		}
+		if !c.res.db.refusedWrite(err) {
+			return nil, err
+		}
+		st.writes = true
+	}
+
+	var buffered driver.Rows
+	err = c.autocommit(ctx, xid, st, func() error {
+		rows, err := run(ctx)
+		if err != nil {
+			return err
+		}
+		// Buffer the rows, so that the branch can be prepared before the query returns. Preparing it in the rows' Close
+		// would hide a failure, because callers ignore the error of Close.
+		buffered, _, err = wrap.Keep(rows, 0)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return buffered, nil
 }
 
 // enter is called before each statement, and returns the XID of the global transaction that the statement belongs to,
@@ -270,7 +291,9 @@ func (c *conn) autocommitRead(ctx context.Context, run func(context.Context) (dr
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		err := tx.Commit()
-		c.broken = c.broken || err != nil
+		if err != nil {
+			c.broken = true
+		}
 		return err
 	}), nil
 }

@@ -64,7 +64,7 @@ type database interface {
 	// start begins the transaction once the branch's name is known, if beginUnnamed could not (MySQL).
 	start(ctx context.Context, s querier, n name, opts driver.TxOptions) error
 	// prepare prepares the branch on session s, whose identity is id. On MySQL it also updates id.ReadOnly.
-	prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error)
+	prepare(ctx context.Context, s *session, n name, id *sessionID) (preparation, error)
 	// rollback rolls back a transaction that is not prepared.
 	rollback(ctx context.Context, s *session, n name) error
 
@@ -84,7 +84,7 @@ type database interface {
 	// probe checks once whether a slow statement waits for a prepared branch of its own global transaction.
 	probe(ctx context.Context, s querier, w *waiter) (verdict, error)
 	// findBlocker returns the branch among candidates that the running statement of t is proven to wait for, or nil.
-	blocker(ctx context.Context, t *localTx, running footprint, among []*branch) (*branch, error)
+	blocker(ctx context.Context, t *localTx, running footprint, candidates []*branch) (*branch, error)
 
 	// checkInBranch returns an error if a statement must not run inside a branch.
 	checkInBranch(query string) error

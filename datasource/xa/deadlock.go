@@ -36,9 +36,10 @@ type waiter struct {
 	compared int
 	// probes counts the readings of InnoDB's status.
 	probes int
-	// prepared maps each prepared InnoDB transaction to the probe that first saw it. foreign does the same for the rows
-	// of XA RECOVER that belong to other global transactions. See eliminate.
-	prepared, foreign map[string]int
+	// prepared maps each prepared InnoDB transaction to the number of the probe that first saw it. See eliminate.
+	prepared map[string]int
+	// foreign does the same for the rows of XA RECOVER that belong to other global transactions.
+	foreign map[string]int
 }
 
 // watch runs a statement and cancels it in case of a self-deadlock, that is, if it waits for a lock of a prepared
@@ -47,15 +48,21 @@ type waiter struct {
 func (t *localTx) watch(ctx context.Context, st *statement, work func() error) error {
 	probing, stop := context.WithCancel(ctx)
 	defer stop()
-	found := make(chan verdict, 1)
-	timer := time.AfterFunc(probeInterval, func() { found <- (&waiter{tx: t, st: st}).run(probing) })
+	result := make(chan verdict, 1)
+	timer := time.AfterFunc(probeInterval, func() {
+		w := &waiter{tx: t, st: st}
+		result <- w.run(probing)
+	})
 	err := work()
-	if timer.Stop() {
+	if timer.Stop() { // the statement ended before the first probe
 		return err
 	}
+
 	stop()
-	switch v := <-found; { // waiting also keeps a late interrupt from hitting the next statement
+	v := <-result // waiting also keeps a late interrupt from hitting the next statement
+	switch {
 	case err == nil:
+		return nil
 	case v == deadlocked:
 		return fmt.Errorf("%w (%w)", ErrSelfDeadlock, wrap.NotRepeatable(err))
 	case v == suspected && (ctx.Err() != nil || t.branch.doomed.Load()):
@@ -122,9 +129,14 @@ WHERE 0 = ANY (pg_blocking_pids(queue.pid)) GROUP BY queue.pid`
 // holders all belong to the statement's global transaction.
 func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
 	names, err := d.prepared(ctx, s)
-	if !slices.ContainsFunc(names, func(n name) bool { return n.xid == w.tx.xid }) {
+	if err != nil {
 		return unrelated, err
 	}
+	hasPreparedBranch := slices.ContainsFunc(names, func(n name) bool { return n.xid == w.tx.xid })
+	if !hasPreparedBranch {
+		return unrelated, nil
+	}
+
 	foreign := func(gid string) bool {
 		n, _ := nameOfGID(gid)
 		return n.xid != w.tx.xid

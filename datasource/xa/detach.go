@@ -21,9 +21,9 @@ var errDetached = fmt.Errorf("%w: its session cannot be used until the global tr
 // closes it, so that any session can finish the branch. The caller holds the session's mutex.
 func (c *conn) detach(b *branch) {
 	c.detached = true
-	c.refs.Store(2)
+	c.refs.Store(2) // one reference for the connection, and one for the branch
 	if c.res.cfg.Hold < 0 || !c.res.branches.hold(b, c.session) {
-		c.refs.Store(-1)
+		c.refs.Store(sessionClosed)
 		c.broken = true
 		_ = c.inner.Close() // the server keeps the prepared branch
 	}
@@ -33,10 +33,11 @@ func (c *conn) detach(b *branch) {
 // phase-two request may be on its way, and then returns errDetached. It does nothing if the session is not detached.
 func (c *conn) reattach(ctx context.Context) error {
 	for waited := time.Duration(0); c.detached; waited += pollWait {
-		switch refs := c.refs.Load(); {
+		refs := c.refs.Load()
+		switch {
 		case c.closed || refs < 0 || waited > heldWait:
 			return errDetached
-		case refs == 1:
+		case refs == 1: // the branch is finished, and only this connection refers to the session
 			c.detached = false
 			c.closeStale()
 		default:

@@ -30,9 +30,10 @@ const (
 type footprint struct {
 	query string
 	args  []any
-	// rows is a lower bound on the number of rows that the statement locked. insertID is the first key that it
-	// generated.
-	rows, insertID int64
+	// rows is a lower bound on the number of rows that the statement locked.
+	rows int64
+	// insertID is the first key that the statement generated.
+	insertID int64
 }
 
 // footprintOf copies st and its arguments, which the application may change afterwards.
@@ -47,7 +48,9 @@ func footprintOf(st *statement) footprint {
 		case nil, time.Time, [16]byte:
 			f.args[i] = v
 		default:
-			if kind := reflect.TypeOf(v).Kind(); kind > reflect.Float64 && kind != reflect.String {
+			kind := reflect.TypeOf(v).Kind()
+			isScalar := kind <= reflect.Float64 || kind == reflect.String // a bool, a number or a string
+			if !isScalar {
 				v = math.NaN() // pgx accepts any type, and this value may be mutable; NaN equals nothing
 			}
 			f.args[i] = v
@@ -58,18 +61,22 @@ func footprintOf(st *statement) footprint {
 
 // record adds the footprint of a successful statement to the branch, if the statement locked rows.
 func (t *localTx) record(st *statement) {
-	switch {
-	case sqlparse.Verb(t.conn.res.cfg.Dialect, st.query) == "ROLLBACK": // to a savepoint, which may release locks
+	dialect := t.conn.res.cfg.Dialect
+	if sqlparse.Verb(dialect, st.query) == "ROLLBACK" { // to a savepoint, which may release locks
 		t.footprints = nil
-	case len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText && !reads(t.conn.res.cfg.Dialect, 0, st.query):
-		f := footprintOf(st)
-		if st.result != nil {
-			f.rows, _ = st.result.RowsAffected() // if no row was affected, no lock is proven
-			f.insertID, _ = st.result.LastInsertId()
-		}
-		if f.rows > 0 {
-			t.footprints = append(t.footprints, f)
-		}
+		return
+	}
+	withinLimits := len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText
+	if !withinLimits || reads(dialect, 0, st.query) {
+		return
+	}
+	f := footprintOf(st)
+	if st.result != nil {
+		f.rows, _ = st.result.RowsAffected() // if no row was affected, no lock is proven
+		f.insertID, _ = st.result.LastInsertId()
+	}
+	if f.rows > 0 {
+		t.footprints = append(t.footprints, f)
 	}
 }
 
@@ -105,14 +112,16 @@ func (d *mysqlDatabase) blocker(ctx context.Context, t *localTx, f footprint, am
 		return nil, nil
 	}
 	for _, b := range among {
-		for _, f := range b.tx.footprints {
-			locked := f.parse(mode)
+		for _, earlier := range b.tx.footprints {
+			locked := earlier.parse(mode)
 			if locked == nil || locked.table() != wanted.table() {
 				continue
 			}
-			if found, err := overlap(ctx, r.pool.DB, locked, wanted); found {
+			found, err := overlap(ctx, r.pool.DB, locked, wanted)
+			if found {
 				return b, nil
-			} else if err != nil {
+			}
+			if err != nil {
 				failed = err
 			}
 		}
@@ -134,11 +143,18 @@ var unrepeatable = regexp.MustCompile(`(?i)\B@|\b(SELECT|SKIP)\b`)
 // another session can select them without side effects.
 func (f footprint) parse(mode sqlparse.Mode) *rowSet {
 	st, err := sqlparse.MySQL.Parse(f.query, mode)
-	if err != nil || st.Kind == sqlparse.Read || st.Kind == sqlparse.Local || st.Joined != nil || st.Params != len(f.args) {
+	if err != nil {
 		return nil
 	}
-	if _, calls := sqlparse.BodyIn(schema.MySQL, mode, st.Where.SQL); len(calls) > 0 || st.Before.SQL != "" ||
-		unrepeatable.MatchString(st.Where.SQL+" "+st.ForUpdateSuffix) {
+	locksRows := st.Kind != sqlparse.Read && st.Kind != sqlparse.Local
+	if !locksRows || st.Joined != nil || st.Params != len(f.args) {
+		return nil
+	}
+	_, calls := sqlparse.BodyIn(schema.MySQL, mode, st.Where.SQL)
+	if len(calls) > 0 || st.Before.SQL != "" {
+		return nil
+	}
+	if unrepeatable.MatchString(st.Where.SQL + " " + st.ForUpdateSuffix) {
 		return nil
 	}
 	return &rowSet{f, st}
@@ -206,7 +222,9 @@ func (s *rowSet) condition(columns [][]any) (condition string, args []any) {
 			if v == nil && s.insertID != 0 && strings.Contains(extra, "auto_increment") {
 				v = s.insertID
 			}
-			condition, args, operator = condition+operator+quote(name)+" = ?", append(args, v), " AND "
+			condition += operator + quote(name) + " = ?"
+			args = append(args, v)
+			operator = " AND "
 		}
 	}
 	return condition, args

@@ -31,13 +31,14 @@ func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]Prepare
 	if err != nil {
 		return nil, fmt.Errorf("list the prepared branches: %w", err)
 	}
+	commit := "XA COMMIT "
+	rollback := "XA ROLLBACK "
+	if dialect == schema.PostgreSQL {
+		commit = "COMMIT PREPARED "
+		rollback = "ROLLBACK PREPARED "
+	}
 	branches := make([]PreparedBranch, len(names))
 	for i, n := range names {
-		commit, rollback := "XA COMMIT ", "XA ROLLBACK "
-		if dialect == schema.PostgreSQL {
-			commit = "COMMIT PREPARED "
-			rollback = "ROLLBACK PREPARED "
-		}
 		branches[i] = PreparedBranch{XID: n.xid, ID: n.id, Commit: commit + n.text(dialect), Rollback: rollback + n.text(dialect)}
 	}
 	return branches, nil

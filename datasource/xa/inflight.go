@@ -20,7 +20,10 @@ var (
 // branch. st may be nil.
 func (t *localTx) track(st *statement) (err error) {
 	cfg := &t.conn.res.cfg
-	if t.op != nil || st == nil || !st.writes && !mayWrite(cfg.Dialect, st.query) {
+	if t.op != nil || st == nil {
+		return nil
+	}
+	if !st.writes && !mayWrite(cfg.Dialect, st.query) {
 		return nil
 	}
 	t.op, err = t.caller.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID))
@@ -34,7 +37,8 @@ func (t *localTx) track(st *statement) (err error) {
 // mayWrite reports whether query may change rows. Even a SELECT may, if it calls a function that is not a common
 // built-in.
 func mayWrite(d schema.Dialect, query string) bool {
-	switch verb := sqlparse.Verb(d, query); {
+	verb := sqlparse.Verb(d, query)
+	switch {
 	case readVerbs[verb], verb == "SET", verb == "SAVEPOINT", verb == "RELEASE", verb == "ROLLBACK":
 		return sqlparse.MayWrite(d, query) // checks for any SQL mode; asking the session would cost a round trip
 	}

@@ -21,15 +21,19 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 			foreign = append(foreign, fmt.Sprint(row))
 		}
 	}
-	if len(foreign) == len(rows) {
+	if len(foreign) == len(rows) { // no branch of the waiter's global transaction is listed
 		return unrelated, err
 	}
 	if w.needsOwnRows(ctx) {
 		return deadlocked, nil
 	}
+
 	rows, err = s.query(ctx, "SHOW ENGINE INNODB STATUS")
-	if err != nil || len(rows) != 1 || len(rows[0]) != 3 {
+	if err != nil {
 		return suspected, err
+	}
+	if len(rows) != 1 || len(rows[0]) != 3 { // the columns are Type, Name and Status
+		return suspected, nil
 	}
 	status := parseStatus(text(rows[0][2]), w.tx.branch.origin.Session)
 	own := w.eliminate(status.prepared, foreign)
@@ -61,7 +65,8 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 // branches.
 func (w *waiter) eliminate(prepared, foreign []string) (own []string) {
 	w.probes++
-	w.prepared, w.foreign = firstSeen(w.prepared, prepared, w.probes), firstSeen(w.foreign, foreign, w.probes)
+	w.prepared = firstSeen(w.prepared, prepared, w.probes)
+	w.foreign = firstSeen(w.foreign, foreign, w.probes)
 	oldest := w.probes + 1
 	for _, since := range w.foreign {
 		oldest = min(oldest, since)

@@ -1,7 +1,6 @@
 package xa
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -102,12 +101,13 @@ func older(version, than string) bool {
 	have := strings.Split(version, ".")
 	want := strings.Split(than, ".")
 	for i := range want {
-		h := 0
+		havePart := 0
 		if i < len(have) {
-			h, _ = strconv.Atoi(have[i])
+			havePart, _ = strconv.Atoi(have[i])
 		}
-		if w, _ := strconv.Atoi(want[i]); h != w {
-			return h < w
+		wantPart, _ := strconv.Atoi(want[i])
+		if havePart != wantPart {
+			return havePart < wantPart
 		}
 	}
 	return false
@@ -150,8 +150,10 @@ func (d *mysqlDatabase) locate(ctx context.Context, s querier) (sessionID, error
 func (d *mysqlDatabase) findSession(ctx context.Context, s querier, p sessionID) (presence, error) {
 	here, err := d.locate(ctx, s)
 	switch {
-	case err != nil || here.Server != p.Server || here.User != p.User:
+	case err != nil:
 		return presenceUnknown, err
+	case here.Server != p.Server || here.User != p.User:
+		return presenceUnknown, nil
 	case here.Since != p.Since:
 		return gone, nil
 	}
@@ -238,8 +240,11 @@ func (d *mysqlDatabase) prepare(ctx context.Context, s *session, n name, at *ses
 // A read-only server is accepted if it was already known to be read-only, since the branch then has no writes to lose.
 // In other cases of error the outcome is unknown.
 func preparedOn(at *sessionID, err error) (preparation, error) {
-	if err == nil || at.ReadOnly && errors.Is(err, errReadOnly) {
-		at.ReadOnly = err != nil
+	switch {
+	case err == nil:
+		at.ReadOnly = false
+		return prepared, nil
+	case at.ReadOnly && errors.Is(err, errReadOnly):
 		return prepared, nil
 	}
 	return unanswered, err
@@ -278,8 +283,11 @@ func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sess
 		}
 	}
 	err := d.end(ctx, s, n, commit)
-	if err == nil && !d.mariaDB || errors.Is(err, errNotFound) {
-		return cmp.Or(d.checkWritable(ctx, s), err)
+	needsCheck := (err == nil && !d.mariaDB) || errors.Is(err, errNotFound)
+	if needsCheck {
+		if checkErr := d.checkWritable(ctx, s); checkErr != nil {
+			return checkErr
+		}
 	}
 	return err
 }
@@ -316,13 +324,16 @@ func (d *mysqlDatabase) end(ctx context.Context, s querier, n name, commit bool)
 		verb = "XA COMMIT "
 	}
 	err := s.exec(ctx, verb+n.text(schema.MySQL))
-	switch number := wrap.MySQLNumber(err); {
+	number := wrap.MySQLNumber(err)
+	switch {
 	case number == mysqlNotFound:
 		return errNotFound
 	case number == mysqlRolledBack && (!commit || d.mariaDB):
 		return nil
-	case err != nil || commit:
+	case err != nil:
 		return err
+	case commit:
+		return nil
 	}
 	return d.makeDurable(ctx, s)
 }
@@ -379,8 +390,11 @@ func nameOfRecovered(row []any) (n name, ok bool) {
 func (d *mysqlDatabase) evict(ctx context.Context, s querier, p sessionID, idle time.Duration) error {
 	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND command = 'Sleep' AND time > %d)",
 		p.Session, int(idle.Seconds()))+onPrimary)
-	if err != nil || n == 0 {
+	if err != nil {
 		return err
+	}
+	if n == 0 {
+		return nil
 	}
 	return s.exec(ctx, d.terminate(p))
 }
@@ -437,7 +451,10 @@ func (d *mysqlDatabase) explain(err error) error {
 // reads reports whether query is a plain read. A locking read is not: it must run in a branch, which keeps its locks.
 func (d *mysqlDatabase) reads(ctx context.Context, s querier, query string) (bool, error) {
 	mode, err := quoteMode(ctx, s, query)
-	return err == nil && reads(schema.MySQL, mode, query), err
+	if err != nil {
+		return false, err
+	}
+	return reads(schema.MySQL, mode, query), nil
 }
 
 // quoteMode returns a parser mode that splits query into the same statements as the session would. It queries the

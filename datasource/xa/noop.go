@@ -30,14 +30,18 @@ const maxNoOps = 16
 // or sets t.changed.
 func (t *localTx) noteWrite(st *statement) {
 	d := t.conn.res.cfg.Dialect
-	if t.changed || t.op == nil || !t.caller.OwesReceipt() || !st.writes && !mayWrite(d, st.query) {
+	if t.changed || t.op == nil || !t.caller.OwesReceipt() {
+		return
+	}
+	if !st.writes && !mayWrite(d, st.query) {
 		return
 	}
 	write := noOp{query: st.query, rewrites: !affectsNoRow(st)}
+	assignsNothing := func() bool { return sqlparse.Verb(d, st.query) == "UPDATE" && sqlparse.AssignsNothing(d, st.query) }
 	switch {
-	case write.rewrites && (sqlparse.Verb(d, st.query) != "UPDATE" || !sqlparse.AssignsNothing(d, st.query)):
+	case write.rewrites && !assignsNothing():
 		t.changed = true
-	case slices.Contains(t.noOps, write):
+	case slices.Contains(t.noOps, write): // already recorded
 	case len(t.noOps) == maxNoOps:
 		t.changed = true
 	default:
@@ -65,7 +69,10 @@ func (t *localTx) hasChangedNothing(ctx context.Context) bool {
 		// A transaction without an id needs no check, because prepare ends it as read-only. The savepoint keeps a
 		// failed catalog query from aborting the transaction.
 		assigned, err := queryInt(ctx, s, "SELECT (txid_current_if_assigned() IS NOT NULL)::int")
-		if err != nil || assigned == 0 || s.exec(ctx, "SAVEPOINT qiao_noop") != nil {
+		if err != nil || assigned == 0 {
+			return false
+		}
+		if err := s.exec(ctx, "SAVEPOINT qiao_noop"); err != nil {
 			return false
 		}
 		defer func() { _ = s.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_noop") }() // if this fails, the prepare fails too
@@ -82,7 +89,10 @@ func (t *localTx) mayHaveSideEffects(ctx context.Context, write noOp) bool {
 		return true
 	}
 	table, err := r.tables.Current(ctx, t.conn.session, st.Schema, st.Table, meta.NeedTable)
-	if err != nil || slices.ContainsFunc(table.Hazards, func(h schema.Hazard) bool { return h.Rule }) {
+	if err != nil {
+		return true
+	}
+	if slices.ContainsFunc(table.Hazards, func(h schema.Hazard) bool { return h.Rule }) {
 		return true
 	}
 	if write.rewrites && table.UpdatesMore() {
@@ -92,7 +102,7 @@ func (t *localTx) mayHaveSideEffects(ctx context.Context, write noOp) bool {
 		if write.rewrites { // the trigger may assign other columns
 			return trigger.Update || trigger.Hidden
 		}
-		fires := trigger.Update || st.Kind != sqlparse.Update && (trigger.Insert || trigger.Delete)
+		fires := trigger.Update || (st.Kind != sqlparse.Update && (trigger.Insert || trigger.Delete))
 		return fires && !trigger.Local && !trigger.ReadOnly
 	})
 }
@@ -113,7 +123,10 @@ func parseWrite(d schema.Dialect, query string) *sqlparse.Statement {
 	default:
 		st, err = sqlparse.MySQL.Parse(query, 0)
 	}
-	if err != nil || st.Joined != nil || len(st.Calls) > 0 {
+	if err != nil {
+		return nil
+	}
+	if st.Joined != nil || len(st.Calls) > 0 {
 		return nil
 	}
 	return st

@@ -84,9 +84,13 @@ func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protoco
 		r.branches.forget(b)
 		return o.done, nil
 	}
+
 	k := r.localStateOf(b, mine)
-	// MySQL and MariaDB may forget a prepared branch that wrote nothing.
-	k.expected = k.prepared && !b.tried.Swap(true) && o.commit && r.cfg.Dialect == schema.PostgreSQL
+	if k.prepared {
+		firstAttempt := !b.tried.Swap(true)
+		// Only PostgreSQL must have the branch. MySQL and MariaDB may forget a prepared branch that wrote nothing.
+		k.expected = firstAttempt && o.commit && r.cfg.Dialect == schema.PostgreSQL
+	}
 	status, err := r.endAnywhere(ctx, order, o, k)
 	if err != nil {
 		return status, fmt.Errorf("%s %v: %w", o.verb, n, wrap.Unanswered(err))
@@ -109,7 +113,8 @@ func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, o outcome) bool
 	defer cancel()
 	ticker := time.NewTicker(pollWait)
 	defer ticker.Stop()
-	for interrupted := false; ; {
+	interrupted := false
+	for {
 		if s.mu.TryLock() {
 			// No driver call is running, although rows may still be open.
 			_ = b.tx.usable(stopping) // rolls the doomed branch back, unless rows are open
@@ -155,7 +160,8 @@ func (r *Resource) terminate(ctx context.Context, b *branch) bool {
 	if b.ended() {
 		return true
 	}
-	if err := r.borrow(ctx, func(s querier) error { return s.exec(ctx, r.db.terminate(b.origin.sessionID)) }); err != nil {
+	err := r.borrow(ctx, func(other querier) error { return other.exec(ctx, r.db.terminate(b.origin.sessionID)) })
+	if err != nil {
 		r.cfg.Log.Warn("the session of a branch that rolls back could not be ended", "xid", b.name.xid, "err", err)
 		return false
 	}
@@ -205,12 +211,16 @@ type localState struct {
 // localStateOf derives the localState from the results of registry.find.
 func (r *Resource) localStateOf(b *branch, mine bool) localState {
 	switch {
-	case !mine || b != nil && b.end == endedUnknown:
+	case !mine:
 		return localState{}
-	case b == nil || b.end == endedFailed || !r.db.attached():
-		return localState{impossible: b == nil || b.end == endedFailed || b.end == endedPrepared, prepared: b != nil && b.end == endedPrepared}
+	case b == nil || b.end == endedFailed:
+		return localState{impossible: true}
+	case b.end == endedUnknown:
+		return localState{}
+	case r.db.attached():
+		return localState{closing: true}
 	}
-	return localState{closing: true}
+	return localState{impossible: true, prepared: true}
 }
 
 // endAnywhere finishes a branch on a session of the phase-two pool. If the session of phase one still has the branch,
@@ -232,19 +242,29 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 				return err
 			}
 			listed, err := r.finishIfReleased(ctx, s, n, origin.sessionID, o.commit, where)
-			missing := k.expected && errors.Is(err, errNotFound)
+			notFound := errors.Is(err, errNotFound)
+			missing := k.expected && notFound
 			k.expected = false // an attempt that failed may have taken effect
+
+			done := err == nil
+			if notFound && !listed && where == gone {
+				// The branch is finished or will never be prepared, unless this server has not received it yet.
+				mayArriveLater := k.prepared && r.maybeOtherServer(ctx, s, order)
+				done = !mayArriveLater
+			}
+			// Waiting helps only while the server may still notice that this process has closed the session. After a
+			// failover, the new server cannot know more.
+			cannotLearnMore := !k.closing || (where == presenceUnknown && late)
 			switch {
-			case err == nil || errors.Is(err, errNotFound) && !listed && where == gone && !(k.prepared && r.maybeOtherServer(ctx, s, order)):
+			case done:
 				if missing {
 					phasetwo.MarkMissing(ctx)
 				}
 				status = o.done
 				return nil
-			case !errors.Is(err, errNotFound):
+			case !notFound:
 				return err
-			case !listed && (!k.closing || where == presenceUnknown && late):
-				// after a failover, the new server cannot know more
+			case !listed && cannotLearnMore:
 				status = o.notFound
 				return err
 			case late:
@@ -339,8 +359,11 @@ func (r *Resource) listed(ctx context.Context, s querier, n name) (bool, error) 
 func (r *Resource) ensureRolledBack(ctx context.Context, b *branch) error {
 	order := rm.Branch{XID: b.name.xid, ID: b.name.id, ApplicationData: b.origin.String()}
 	status, err := r.endAnywhere(ctx, order, rollbackOutcome, localState{closing: true})
-	if err == nil && status != protocol.BranchPhaseTwoRollbacked {
-		err = errNotFound
+	if err != nil {
+		return err
 	}
-	return err
+	if status != protocol.BranchPhaseTwoRollbacked {
+		return errNotFound
+	}
+	return nil
 }

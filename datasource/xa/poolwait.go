@@ -37,7 +37,8 @@ func (t *localTx) occupy(ctx context.Context, st *statement, work func() error) 
 			interrupting.Go(func() { t.interruptWhile(running, started) })
 		},
 	}
-	if r.watch.Enter(w); len(failure) > 0 {
+	r.watch.Enter(w)
+	if len(failure) > 0 { // Enter has already picked the statement as the victim
 		return <-failure
 	}
 	close(started)
@@ -82,7 +83,10 @@ func (b *blockers) include(ctx context.Context, xid string) bool {
 	prepared := r.branches.preparedIn(xid)
 	for _, holder := range prepared {
 		repeated := func(earlier footprint) bool { return b.wanted.repeats(r.cfg.Dialect, earlier) }
-		if _, ok := b.proven.Load(holder); ok || slices.ContainsFunc(holder.tx.footprints, repeated) {
+		if _, ok := b.proven.Load(holder); ok {
+			return true
+		}
+		if slices.ContainsFunc(holder.tx.footprints, repeated) {
 			return true
 		}
 	}
@@ -101,8 +105,11 @@ func (b *blockers) include(ctx context.Context, xid string) bool {
 // that earlier has locked.
 func (f footprint) repeats(d schema.Dialect, earlier footprint) bool {
 	verb := sqlparse.Verb(d, f.query)
-	return (verb == "UPDATE" || verb == "DELETE") && f.query == earlier.query && reflect.DeepEqual(f.args, earlier.args) &&
-		!unrepeatable.MatchString(f.query)
+	if verb != "UPDATE" && verb != "DELETE" {
+		return false
+	}
+	identical := f.query == earlier.query && reflect.DeepEqual(f.args, earlier.args)
+	return identical && !unrepeatable.MatchString(f.query)
 }
 
 func (d *postgresDatabase) blocker(ctx context.Context, t *localTx, _ footprint, among []*branch) (found *branch, err error) {

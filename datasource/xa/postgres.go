@@ -100,7 +100,8 @@ func (d *postgresDatabase) start(context.Context, querier, name, driver.TxOption
 //   - PREPARE TRANSACTION runs only if both have succeeded.
 func (d *postgresDatabase) prepare(ctx context.Context, s *session, n name, _ *sessionID) (preparation, error) {
 	err := s.exec(ctx, "SAVEPOINT qiao; SELECT 1 / (txid_current_if_assigned() IS NOT NULL)::int; PREPARE TRANSACTION "+n.text(schema.PostgreSQL))
-	switch state := wrap.SQLState(err); {
+	state := wrap.SQLState(err)
+	switch {
 	case err == nil:
 		return prepared, nil
 	case state == postgresDivision:
@@ -173,12 +174,12 @@ func (d *postgresDatabase) checkInBranch(query string) error {
 		return &sqlparse.Unsupported{Reason: "LISTEN, UNLISTEN, NOTIFY or pg_notify inside a global transaction",
 			Remedy: "notify when it has committed, such as in a tm.Hook's AfterCommit"}
 	}
-	verbs := []string{sqlparse.Verb(schema.PostgreSQL, query)}
-	switch verbs[0] {
-	case "ROLLBACK", "PREPARE":
-		verbs[0] = ""
-	}
-	if verbs[0] == "" || strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") {
+	// The first keyword is enough for most single statements. The others need the parser: ROLLBACK may be ROLLBACK TO,
+	// and PREPARE may be PREPARE TRANSACTION.
+	first := sqlparse.Verb(schema.PostgreSQL, query)
+	ambiguous := first == "" || first == "ROLLBACK" || first == "PREPARE"
+	verbs := []string{first}
+	if ambiguous || strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") {
 		var err error
 		verbs, err = sqlparse.Verbs(schema.PostgreSQL, query)
 		if err != nil {

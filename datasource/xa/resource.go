@@ -108,7 +108,9 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	r := &Resource{cfg: cfg, db: databaseOf(cfg), branches: newRegistry(), budget: connbudget.Join(cfg.Dialect, cfg.ResourceID)}
 	r.pool = r.budget.OpenPool(inner, connbudget.Background)
 	r.idle = r.budget.Track(r.branches.idleCount, r.branches.closeIdle)
-	r.probing, r.watch, r.server = make(chan struct{}, 1), poolwatch.New(ctx), new(failover.Watcher)
+	r.probing = make(chan struct{}, 1)
+	r.watch = poolwatch.New(ctx)
+	r.server = new(failover.Watcher)
 	r.tables = meta.New(cfg.Dialect)
 	if err := r.budget.RunJob(ctx, func() error { return r.prepare(ctx, warnings) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("datasource: %w", err), r.closePool(), wrap.CloseConnector(inner))
@@ -133,12 +135,16 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 func (r *Resource) prepare(ctx context.Context, warnings *slog.Logger) error {
 	err := r.check(ctx)
 	if errors.Is(err, errGalera) && r.opensOnGalera() {
-		r.refusal, err = err, nil
+		r.refusal = err
 		warnings.WarnContext(ctx, "local transactions under XA will be refused",
 			"resource", protocol.HideCredentials(r.ID()), "err", r.refusal)
+		return nil
 	}
-	if err != nil || r.refusal != nil {
+	if err != nil {
 		return err
+	}
+	if r.refusal != nil {
+		return nil
 	}
 	if r.cfg.Dialect == schema.MySQL {
 		if err := r.warnOfSeveralPrimaries(ctx, warnings); err != nil {
@@ -299,8 +305,9 @@ func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err er
 			// discard the session: after a failover, a new one reaches the new primary
 			_ = c.Raw(func(any) error { return driver.ErrBadConn }) // Raw only returns this same error
 		}
-		if closing := ignoreDone(c.Close()); !errors.Is(err, driver.ErrBadConn) {
-			return errors.Join(err, closing)
+		closeErr := ignoreDone(c.Close())
+		if !errors.Is(err, driver.ErrBadConn) {
+			return errors.Join(err, closeErr)
 		}
 	}
 	return err

@@ -1,7 +1,6 @@
 package xa
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -42,11 +41,14 @@ func (r *Resource) checkScripts(ctx context.Context) {
 // bind combines a write statement and its arguments into a form that can be part of a script. It returns false if the
 // session or the statement does not allow that.
 func (s *session) bind(ctx context.Context, st *statement) (pipeline.Bound, bool) {
-	if s.scripter == nil || !st.unprepared || strings.Contains(st.query, ";") ||
-		!slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "REPLACE"}, sqlparse.Verb(schema.MySQL, st.query)) {
+	if s.scripter == nil || !st.unprepared || strings.Contains(st.query, ";") {
 		return pipeline.Bound{}, false
 	}
-	return s.scripter.Bind(ctx, st.query, st.args)
+	switch sqlparse.Verb(schema.MySQL, st.query) {
+	case "INSERT", "UPDATE", "DELETE", "REPLACE":
+		return s.scripter.Bind(ctx, st.query, st.args)
+	}
+	return pipeline.Bound{}, false
 }
 
 // execBound runs a bound write, preceded by XA START in the same round trip if the branch has not started yet. If the
@@ -58,7 +60,9 @@ func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.B
 	}
 	st.result, err = t.conn.scripter.ExecBound(ctx, start, write)
 	unbound := errors.Is(err, errors.ErrUnsupported)
-	t.open = t.open || err == nil || unbound
+	if err == nil || unbound {
+		t.open = true
+	}
 	if unbound {
 		return alone()
 	}
@@ -74,7 +78,8 @@ func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.B
 func (t *localTx) confirmStart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
 	defer cancel()
-	if err := t.conn.session.exec(ctx, startStatement(t.branch.name)); err != nil && wrap.MySQLNumber(err) != mysqlWrongState {
+	err := t.conn.session.exec(ctx, startStatement(t.branch.name))
+	if err != nil && wrap.MySQLNumber(err) != mysqlWrongState {
 		t.conn.broken = true
 		return t.failed(ctx, err)
 	}
@@ -146,7 +151,10 @@ func (d *mysqlDatabase) commitTogether(ctx context.Context, s querier, n name) e
 	case mysqlOverflow:
 		return errReadOnly
 	case mysqlNotFound:
-		return cmp.Or(d.checkWritable(ctx, s), errNotFound)
+		if err := d.checkWritable(ctx, s); err != nil {
+			return err
+		}
+		return errNotFound
 	}
 	return err
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
+// sessionClosed is the value that session.refs gets when the session is closed.
+const sessionClosed = -1
+
 // session is a physical connection to the database. It is separate from conn, the pool's connection, because it may
 // outlive the conn: when it has prepared a branch that only it can finish, it is detached from the conn and kept for
 // phase two.
@@ -78,7 +81,7 @@ func (s *session) Query(ctx context.Context, text string, values ...any) ([][]an
 
 // close ends the session at the database.
 func (s *session) close() error {
-	s.refs.Store(-1)
+	s.refs.Store(sessionClosed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.broken = true

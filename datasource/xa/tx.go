@@ -80,10 +80,7 @@ func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, 
 // place, because MySQL cannot turn an open transaction into a branch.
 func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 	c := t.conn
-	err := t.rollback(ctx)
-	if err == nil {
-		t.joined, err = c.beginLocal(ctx, x, t.opts, first)
-	}
+	err := t.restartIn(ctx, x, first)
 	if err != nil {
 		// The session is in autocommit mode now, so later statements must not reach it.
 		err = fmt.Errorf("%w: it could not join %s: %w", ErrMustRollBack, x, wrap.NotRepeatable(err))
@@ -92,6 +89,15 @@ func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 	}
 	t.joined.ctxErr = t.ctxErr
 	t.joined.op.AbortsWith(t.ctxErr)
+	return err
+}
+
+// restartIn rolls t back, and begins t.joined in global transaction xid.
+func (t *localTx) restartIn(ctx context.Context, xid string, first *statement) (err error) {
+	if err := t.rollback(ctx); err != nil {
+		return err
+	}
+	t.joined, err = t.conn.beginLocal(ctx, xid, t.opts, first)
 	return err
 }
 
@@ -215,16 +221,24 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	if err := t.guard.addTables(ctx, t, st.query); err != nil {
 		return err
 	}
-	if write, ok := s.bind(ctx, st); ok {
-		alone := work
-		work = func() error { return t.execBound(ctx, st, write, alone) }
-	} else if !t.open && ctx.Err() != nil {
+
+	// Start the branch if necessary. A bound write does that itself, in the same round trip.
+	write, bound := s.bind(ctx, st)
+	switch {
+	case bound:
+		runUnbound := work
+		work = func() error { return t.execBound(ctx, st, write, runUnbound) }
+	case !t.open && ctx.Err() != nil:
 		return ctx.Err() // only this statement fails; the branch stays usable
-	} else if err := t.start(ctx); err != nil {
-		return err
+	default:
+		if err := t.start(ctx); err != nil {
+			return err
+		}
 	}
-	if err := t.watch(ctx, st, func() error { return t.occupy(ctx, st, work) }); err != nil {
-		if !t.open && t.confirmStart(ctx) != nil {
+
+	err = t.watch(ctx, st, func() error { return t.occupy(ctx, st, work) })
+	if err != nil {
+		if !t.open && t.confirmStart(ctx) != nil { // the failed script has ended the branch
 			return t.withReason(err)
 		}
 		if t.usable(ctx) != nil { // a rollback request has interrupted the statement
@@ -263,12 +277,13 @@ func (t *localTx) undo(ctx context.Context) {
 		t.abortCause = errDoomed
 		t.op.Done(errDoomed)
 	}
-	switch {
-	case s.broken:
+	if !s.broken && t.open {
+		if err := t.conn.res.db.rollback(ctx, s, t.branch.name); err != nil {
+			s.broken = true
+		}
+	}
+	if s.broken {
 		_ = s.inner.Close() // the database rolls back when the session ends
-	case t.open && t.conn.res.db.rollback(ctx, s, t.branch.name) != nil:
-		s.broken = true
-		_ = s.inner.Close()
 	}
 	t.conn.res.branches.fail(t.branch)
 }
@@ -436,7 +451,9 @@ func (t *localTx) rollback(ctx context.Context) error {
 	c.tx = nil
 	if t.plain != nil {
 		err := t.plain.Rollback()
-		c.broken = c.broken || err != nil
+		if err != nil {
+			c.broken = true
+		}
 		return err
 	}
 	if t.ended {

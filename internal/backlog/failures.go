@@ -78,10 +78,13 @@ func (f *Failures) Failed(ctx context.Context, resource, id, message string, arg
 	}
 	args = slices.Concat(args, summary)
 	for i, arg := range args {
-		if err, ok := arg.(error); ok {
-			args[i] = redact.Error(err)
-		} else if text, ok := arg.(string); ok && i > 0 && args[i-1] == "error" { // a saga's log stores only the text
-			args[i] = redact.Text(text)
+		switch arg := arg.(type) {
+		case error:
+			args[i] = redact.Error(arg)
+		case string:
+			if i > 0 && args[i-1] == "error" { // a saga's log stores only the error's text
+				args[i] = redact.Text(arg)
+			}
 		}
 	}
 	f.log.Log(ctx, level, message, args...)

@@ -102,7 +102,7 @@ func merge(samples []Sample, s Sample) []Sample {
 
 // Earlier returns the earlier of two times, ignoring a zero one.
 func Earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
 		return b
 	}
 	return a

@@ -39,7 +39,7 @@ func (l Limit) ReadFile(path string) ([]byte, error) {
 
 // Reader returns a reader that fails once r exceeds the limit. The error message refers to the input as name.
 func (l Limit) Reader(name string, r io.Reader) io.Reader {
-	return &reader{io.LimitedReader{R: r, N: int64(l) + 1}, name, l}
+	return &reader{rest: io.LimitedReader{R: r, N: int64(l) + 1}, name: name, limit: l}
 }
 
 type reader struct {

@@ -79,7 +79,8 @@ func (i Info) Fetched() bool { return i.fetched }
 
 // Requirable reports whether a Go module can require this version: it was released, or the Go tool fetched it.
 func (i Info) Requirable() bool {
-	return i.fetched || release.MatchString(i.Version) && !pseudoVersion.MatchString(i.Version)
+	released := release.MatchString(i.Version) && !pseudoVersion.MatchString(i.Version)
+	return i.fetched || released
 }
 
 // String formats the information as several human-readable lines.

@@ -51,10 +51,14 @@ func Verify(r *http.Request, body []byte, now time.Time, secret string) error {
 func signature(r *http.Request, body []byte, secret string) string {
 	text := make([]byte, 0, 256)
 	for _, name := range [...]string{headerTimestamp, "Qiao-Xid", "Qiao-Branch", "Qiao-Op", "Qiao-Action"} {
-		text = append(append(text, r.Header.Get(name)...), '\n')
+		text = append(text, r.Header.Get(name)...)
+		text = append(text, '\n')
 	}
+	text = append(text, target(r)...)
+	text = append(text, '\n')
+
 	mac := hmac.New(sha256.New, []byte(secret))
-	mac.Write(append(append(text, target(r)...), '\n'))
+	mac.Write(text)
 	mac.Write(body)
 	return "v1=" + hex.EncodeToString(mac.Sum(nil))
 }

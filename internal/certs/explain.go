@@ -89,7 +89,7 @@ func Explain(err error) error {
 	default:
 		return err
 	}
-	return &Error{err.Error(), remedy, err}
+	return &Error{found: err.Error(), Remedy: remedy, cause: err}
 }
 
 // ExplainClient is like [Explain], but for the error that a server gets from a client's handshake.
@@ -112,7 +112,7 @@ func ExplainClient(err error) error {
 	default:
 		return err
 	}
-	return &Error{err.Error(), remedy, err}
+	return &Error{found: err.Error(), Remedy: remedy, cause: err}
 }
 
 // invalidCertificate explains why a certificate is invalid. subject names the certificate, as in "the server's
@@ -121,10 +121,11 @@ func invalidCertificate(whose string, err error, invalid x509.CertificateInvalid
 	switch {
 	case invalid.Reason == x509.Expired && invalid.Cert != nil:
 		if found, remedy := validityProblem(invalid.Cert, time.Now()); found != "" {
-			return &Error{whose + " " + found, remedy, err}
+			return &Error{found: whose + " " + found, Remedy: remedy, cause: err}
 		}
 	case invalid.Reason == x509.IncompatibleUsage:
-		return &Error{err.Error(), "issue " + whose + " for the extended key usages serverAuth (servers) and clientAuth (clients, and nodes of a cluster)", err}
+		remedy := "issue " + whose + " for the extended key usages serverAuth (servers) and clientAuth (clients, and nodes of a cluster)"
+		return &Error{found: err.Error(), Remedy: remedy, cause: err}
 	}
 	return err
 }

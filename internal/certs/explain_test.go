@@ -54,11 +54,12 @@ func TestBothEndsSayWhatToDo(t *testing.T) {
 			far := make(chan error, 1)
 			go func() {
 				nc, err := l.Accept()
-				if err == nil {
-					err = tls.Server(nc, &tls.Config{Certificates: c.server, ClientCAs: a.pool(), ClientAuth: tls.RequireAndVerifyClientCert}).Handshake()
-					defer nc.Close()
+				if err != nil {
+					far <- err
+					return
 				}
-				far <- err
+				defer nc.Close()
+				far <- tls.Server(nc, &tls.Config{Certificates: c.server, ClientCAs: a.pool(), ClientAuth: tls.RequireAndVerifyClientCert}).Handshake()
 			}()
 			// Make the client send its certificate even if the server does not list the certificate's authority.
 			own := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {

@@ -32,11 +32,14 @@ const authorityYears = 10
 // OpenAuthority loads the authority that is stored in dir, or creates one there if none exists.
 func OpenAuthority(dir string) (*Authority, error) {
 	a := &Authority{dir: dir}
-	if _, err := os.Stat(a.Path("ca.crt")); err == nil {
+	_, err := os.Stat(a.Path("ca.crt"))
+	if err == nil {
 		return a, a.load()
-	} else if !errors.Is(err, os.ErrNotExist) {
+	}
+	if !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
+
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -44,7 +47,6 @@ func OpenAuthority(dir string) (*Authority, error) {
 		Subject: pkix.Name{CommonName: "Qiao test authority"}, IsCA: true, BasicConstraintsValid: true,
 		NotAfter: time.Now().AddDate(authorityYears, 0, 0), KeyUsage: x509.KeyUsageCertSign,
 	}
-	var err error
 	a.certificate, a.key, err = a.issue("ca", template, nil)
 	return a, err
 }
@@ -102,7 +104,8 @@ func (a *Authority) Issue(name string, hosts []string, lasts time.Duration) erro
 func (a *Authority) issue(name string, template, parent *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	// Clocks of other machines may be behind.
 	template.NotBefore = time.Now().Add(-time.Hour)
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
+	serialLimit := new(big.Int).Lsh(big.NewInt(1), 127) // 2^127
+	serial, err := rand.Int(rand.Reader, serialLimit)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -82,7 +82,8 @@ func (p *Process) Launch() error {
 	defer log.Close()
 	p.cmd = exec.Command(p.Command[0], p.Command[1:]...)
 	p.cmd.Dir = p.Dir
-	p.cmd.Stdout, p.cmd.Stderr = log, log
+	p.cmd.Stdout = log
+	p.cmd.Stderr = log
 	p.cmd.SysProcAttr = dieWithParent()
 	if p.Group {
 		newGroup(p.cmd)

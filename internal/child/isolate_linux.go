@@ -49,8 +49,9 @@ func IsolatedBy(script string, cmd *exec.Cmd) error {
 		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}}
 	}
 	err = cmd.Run()
-	var ended *exec.ExitError
-	if errors.Is(err, fs.ErrPermission) || errors.As(err, &ended) && ended.ExitCode() == noNetwork {
+	var exit *exec.ExitError
+	setupFailed := errors.As(err, &exit) && exit.ExitCode() == noNetwork
+	if errors.Is(err, fs.ErrPermission) || setupFailed {
 		return errors.Join(ErrNotIsolated, err)
 	}
 	return err

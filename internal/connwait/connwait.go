@@ -82,7 +82,8 @@ func (c *observed) Done() <-chan struct{} {
 	if !isTracked(c.xid) {
 		return c.Context.Done()
 	}
-	switch pc := caller(); {
+	pc := caller()
+	switch {
 	case pc == waitSite.Load():
 		c.queued.Store(true)
 		Start(c.xid)

@@ -32,7 +32,10 @@ func Parse(text string) (d time.Duration, ok bool) {
 		}
 		unit, factor := unitOf(strings.ToLower(m[2]))
 		n, err := time.ParseDuration(m[1] + unit)
-		if err != nil || n > (math.MaxInt64-d)/factor {
+		if err != nil {
+			return 0, false
+		}
+		if n > (math.MaxInt64-d)/factor { // the sum would overflow
 			return 0, false
 		}
 		d += n * factor

@@ -35,16 +35,33 @@ func (m Member) String() string { return strings.TrimPrefix(m.Parent+"."+m.Name,
 // LooksRenamed reports whether a field seems to have been renamed: an unread member has an unset sibling of the same
 // JSON type.
 func (d Difference) LooksRenamed() bool {
-	return !d.MayBeWriteOnly() && slices.ContainsFunc(d.Unread, func(a Member) bool {
-		return slices.ContainsFunc(d.Unset, func(b Member) bool { return a.Parent == b.Parent && a.kind == b.kind })
-	})
+	if d.MayBeWriteOnly() {
+		return false
+	}
+	for _, unread := range d.Unread {
+		for _, unset := range d.Unset {
+			if unread.Parent == unset.Parent && unread.kind == unset.kind {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // MayBeWriteOnly reports whether the type itself may have written the data: a MarshalJSON method may have added each
 // unread member, and each unset field may have been omitted as empty.
 func (d Difference) MayBeWriteOnly() bool {
-	return !slices.ContainsFunc(d.Unread, func(m Member) bool { return !m.lossy }) &&
-		!slices.ContainsFunc(d.Unset, func(m Member) bool { return !m.lossy && m.kind != nil })
+	for _, m := range d.Unread {
+		if !m.lossy {
+			return false
+		}
+	}
+	for _, m := range d.Unset {
+		if !m.lossy && m.kind != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // isLossy reports whether t is a struct whose MarshalJSON method may write data that decoding does not restore.
@@ -52,9 +69,11 @@ func isLossy(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct || t == reflect.TypeFor[time.Time]() || !implementsAny(t, marshaler) {
 		return false
 	}
-	return !implementsAny(t, unmarshaler) || slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
-		return !f.IsExported() || f.Tag.Get("json") == "-"
-	})
+	if !implementsAny(t, unmarshaler) {
+		return true
+	}
+	hidden := func(f reflect.StructField) bool { return !f.IsExported() || f.Tag.Get("json") == "-" }
+	return slices.ContainsFunc(reflect.VisibleFields(t), hidden)
 }
 
 // HasLossy reports whether values of t may contain members that are written, but not read back.
@@ -68,10 +87,17 @@ func HasLossy(t reflect.Type) (has bool) {
 func Diff(data []byte, decoded any) Difference {
 	d := differ{data: data, target: reflect.TypeOf(decoded).Elem(), fitter: fitter{}, seen: map[finding]bool{}}
 	text, err := Marshal(decoded)
-	var again any
-	if err == nil && !bytes.Equal(text, data) && decodeNumbers(data, &d.root) == nil && decodeNumbers(text, &again) == nil {
-		d.walk(d.root, again, d.target, Member{}, false)
+	if err != nil {
+		return Difference{}
 	}
+	if bytes.Equal(text, data) {
+		return Difference{}
+	}
+	var reencoded any
+	if decodeNumbers(data, &d.root) != nil || decodeNumbers(text, &reencoded) != nil {
+		return Difference{}
+	}
+	d.walk(d.root, reencoded, d.target, Member{}, false)
 	return d.Difference
 }
 
@@ -122,26 +148,31 @@ func (d *differ) walk(given, again any, t reflect.Type, at Member, custom bool) 
 	inside := custom || hasCustomJSON(t)
 	switch given := given.(type) {
 	case map[string]any:
-		if again, ok := again.(map[string]any); ok && t.Kind() == reflect.Map {
-			for key, item := range given {
-				d.walk(item, again[key], t.Elem(), at, inside)
-			}
-		} else if ok {
-			d.object(given, again, t, at.Name, inside)
+		object, ok := again.(map[string]any)
+		if !ok {
+			return
+		}
+		if t.Kind() != reflect.Map {
+			d.object(given, object, t, at.Name, inside)
+			return
+		}
+		for key, item := range given {
+			d.walk(item, object[key], t.Elem(), at, inside)
 		}
 	case []any:
-		again, _ := again.([]any)
+		list, _ := again.([]any)
 		for i, item := range given {
-			if i < len(again) {
-				d.walk(item, again[i], elementOf(t), at, inside)
-			} else if !inside && t.Kind() == reflect.Array && !isZero(item) {
+			if i < len(list) {
+				d.walk(item, list[i], elementOf(t), at, inside)
+			} else if !inside && t.Kind() == reflect.Array && !isZero(item) { // the array was too short for this element
 				d.add(&d.Altered, at)
 			}
 		}
 	case json.Number:
 		n, ok := again.(json.Number)
 		rounded := ok && !inside && t.Kind() != reflect.Interface && Compare(given, n) != 0
-		if rounded || !custom && t == reflect.TypeFor[time.Time]() {
+		convertedToTime := !custom && t == reflect.TypeFor[time.Time]()
+		if rounded || convertedToTime {
 			d.add(&d.Altered, at)
 		}
 	}
@@ -156,27 +187,38 @@ func (d *differ) object(given, again map[string]any, t reflect.Type, parent stri
 	had := foldedKeys(given)
 	has := foldedKeys(again)
 	lossy := isLossy(t)
+
+	// Compare the members that are in both objects, and report the members that the decoding dropped.
 	for _, key := range slices.Sorted(maps.Keys(given)) {
-		m := Member{parent, key, reflect.TypeOf(given[key]), lossy}
+		m := Member{Parent: parent, Name: key, kind: reflect.TypeOf(given[key]), lossy: lossy}
 		folded := strings.ToLower(key)
 		if name, ok := has[folded]; ok {
 			if _, exact := again[key]; exact {
 				name = key
 			}
-			of := anyType
+			memberType := anyType
 			if field, ok := fields[folded]; ok {
-				of = field.Type
+				memberType = field.Type
 			}
-			d.walk(given[key], again[name], of, m, custom)
-		} else if !isZero(given[key]) && d.first(&d.Unread, m) && (!custom || d.ignores(given, key)) {
-			d.Unread = append(d.Unread, m)
-			if hidesField(t, key) {
-				d.add(&d.Unset, m)
-			}
+			d.walk(given[key], again[name], memberType, m, custom)
+			continue
+		}
+		if isZero(given[key]) || !d.first(&d.Unread, m) {
+			continue
+		}
+		if custom && !d.ignores(given, key) { // an UnmarshalJSON method has read the member
+			continue
+		}
+		d.Unread = append(d.Unread, m)
+		if hidesField(t, key) {
+			d.add(&d.Unset, m)
 		}
 	}
+
+	// Report the fields for which the original has no member.
 	for _, key := range slices.Sorted(maps.Keys(again)) {
-		if _, ok := had[strings.ToLower(key)]; !ok && (!custom || isZero(again[key])) {
+		_, inOriginal := had[strings.ToLower(key)]
+		if !inOriginal && (!custom || isZero(again[key])) {
 			d.add(&d.Unset, Member{Parent: parent, Name: key, kind: reflect.TypeOf(again[key])})
 		}
 	}
@@ -202,9 +244,15 @@ func (d *differ) ignores(object map[string]any, key string) bool {
 	delete(object, key)
 	rest, err := json.Marshal(d.root)
 	object[key] = value
+	if err != nil {
+		return false
+	}
 	with := reflect.New(d.target).Interface()
 	without := reflect.New(d.target).Interface()
-	return err == nil && Unmarshal(d.data, with) == nil && Unmarshal(rest, without) == nil && reflect.DeepEqual(with, without)
+	if Unmarshal(d.data, with) != nil || Unmarshal(rest, without) != nil {
+		return false
+	}
+	return reflect.DeepEqual(with, without)
 }
 
 // foldedKeys maps the lower-case form of each key of object to the original key. It is needed because encoding/json
@@ -253,19 +301,23 @@ func visitStructs(t reflect.Type, visit func(t reflect.Type, member string)) {
 	}
 	f := fitter{}
 	seen := map[place]bool{}
-	for todo := []place{{t, ""}}; len(todo) > 0; todo = todo[1:] {
-		switch p := todo[0]; {
-		case seen[p]:
-		case p.t.Kind() == reflect.Struct:
-			visit(p.t, p.name)
-			for name, field := range f.fields(p.t) {
-				if name != "-" {
-					todo = append(todo, place{field.Type, name})
-				}
-			}
-		default:
-			todo = append(todo, place{elementOf(p.t), p.name})
+	queue := []place{{t, ""}}
+	for len(queue) > 0 {
+		p := queue[0]
+		queue = queue[1:]
+		if seen[p] {
+			continue
 		}
-		seen[todo[0]] = true
+		seen[p] = true
+		if p.t.Kind() != reflect.Struct {
+			queue = append(queue, place{elementOf(p.t), p.name})
+			continue
+		}
+		visit(p.t, p.name)
+		for name, field := range f.fields(p.t) {
+			if name != "-" {
+				queue = append(queue, place{field.Type, name})
+			}
+		}
 	}
 }

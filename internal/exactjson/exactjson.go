@@ -50,17 +50,25 @@ func UnmarshalFloats(data []byte, into any) error { return unmarshal(data, into,
 
 func unmarshal(data []byte, into any, decode func([]byte, any) error) error {
 	err := decode(data, into)
-	if err == nil || errors.As(err, new(*json.SyntaxError)) || errors.As(err, new(*json.InvalidUnmarshalError)) {
+	if err == nil {
+		return nil
+	}
+	if errors.As(err, new(*json.SyntaxError)) || errors.As(err, new(*json.InvalidUnmarshalError)) {
 		return err
 	}
+
+	// Convert the data to the forms that the target expects, and try again. After any failure, return the first error.
 	target := reflect.ValueOf(into).Elem()
 	var tree any
 	if decodeNumbers(data, &tree) != nil {
 		return err
 	}
 	fitted, failure := json.Marshal(fitter{}.fit(tree, target.Type()))
+	if failure != nil {
+		return err
+	}
 	fresh := reflect.New(target.Type())
-	if failure != nil || decode(fitted, fresh.Interface()) != nil {
+	if decode(fitted, fresh.Interface()) != nil {
 		return err
 	}
 	target.Set(fresh.Elem())
@@ -80,11 +88,11 @@ func decode(data []byte, into any) error {
 	if target.Kind() != reflect.Pointer || target.IsNil() || !r.holdsAny(target.Type()) {
 		return json.Unmarshal(data, into)
 	}
-	err := decodeNumbers(data, into)
-	if err == nil {
-		r.replace(target.Elem(), maxDepth)
+	if err := decodeNumbers(data, into); err != nil {
+		return err
 	}
-	return err
+	r.replace(target.Elem(), maxDepth)
+	return nil
 }
 
 // decodeNumbers is like json.Unmarshal, but decodes each number in an any as a json.Number.

@@ -55,7 +55,8 @@ func (f fitter) fit(v any, t reflect.Type) any {
 // fitText decodes the JSON that the string v contains, unless t expects a string. Java's ActionContextUtil writes all
 // non-simple values as such strings.
 func (f fitter) fitText(v string, t reflect.Type) any {
-	if t.Kind() == reflect.String || t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8 {
+	isBytes := t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8
+	if t.Kind() == reflect.String || isBytes {
 		return v
 	}
 	if inner, ok := unpacked(v); ok {
@@ -88,7 +89,8 @@ func (f fitter) fitObject(v map[string]any, t reflect.Type) {
 				continue
 			}
 			v[key] = f.fit(item, field.Type)
-			if _, options, _ := strings.Cut(field.Tag.Get("json"), ","); options == "string" {
+			_, options, _ := strings.Cut(field.Tag.Get("json"), ",")
+			if options == "string" { // encoding/json expects such a number in quotes
 				if n, ok := v[key].(json.Number); ok {
 					v[key] = n.String()
 				}
@@ -108,7 +110,8 @@ func (f fitter) fields(t reflect.Type) map[string]reflect.StructField {
 		if name == "" {
 			name = field.Name
 		}
-		if field.IsExported() && (!field.Anonymous || name != field.Name) {
+		flattened := field.Anonymous && name == field.Name // JSON has the embedded struct's fields instead
+		if field.IsExported() && !flattened {
 			fields[strings.ToLower(name)] = field
 		}
 	}
@@ -124,7 +127,11 @@ func (f fitter) fitUnmarshaler(v any, t reflect.Type) any {
 		return v
 	}
 	quoted, err := json.Marshal(text)
-	if err != nil || json.Unmarshal(quoted, reflect.New(t).Interface()) == nil || !json.Valid([]byte(text)) {
+	if err != nil {
+		return v
+	}
+	accepted := json.Unmarshal(quoted, reflect.New(t).Interface()) == nil
+	if accepted || !json.Valid([]byte(text)) {
 		return v
 	}
 	return json.RawMessage(text)

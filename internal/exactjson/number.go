@@ -39,9 +39,11 @@ type decimal struct {
 
 // parseDecimal parses a JSON number. ok is false if the exponent does not fit in 32 bits.
 func parseDecimal(text string) (d decimal, ok bool) {
-	mantissa, exponent := text, "0"
+	mantissa := text
+	exponent := "0"
 	if i := strings.IndexAny(text, "eE"); i >= 0 {
-		mantissa, exponent = text[:i], text[i+1:]
+		mantissa = text[:i]
+		exponent = text[i+1:]
 	}
 	e, err := strconv.ParseInt(exponent, 10, 32)
 	mantissa, d.negative = strings.CutPrefix(mantissa, "-")
@@ -49,7 +51,8 @@ func parseDecimal(text string) (d decimal, ok bool) {
 	digits := strings.TrimLeft(whole+fraction, "0")
 	d.digits = strings.TrimRight(digits, "0")
 	if d.digits != "" {
-		d.exponent = int(e) - len(fraction) + len(digits) - len(d.digits)
+		trailingZeros := len(digits) - len(d.digits)
+		d.exponent = int(e) - len(fraction) + trailingZeros
 	}
 	return d, err == nil
 }
@@ -58,7 +61,8 @@ func parseDecimal(text string) (d decimal, ok bool) {
 // an integer or has too many digits for 64 bits.
 func whole(n json.Number) json.Number {
 	d, ok := parseDecimal(n.String())
-	if !ok || d.exponent < 0 || len(d.digits)+d.exponent > len("18446744073709551615") {
+	const maxDigits = len("18446744073709551615") // the largest uint64
+	if !ok || d.exponent < 0 || len(d.digits)+d.exponent > maxDigits {
 		return n
 	}
 	text := d.digits + strings.Repeat("0", d.exponent)
@@ -77,7 +81,10 @@ func Compare(a, b json.Number) int {
 	if s := cmp.Compare(x.sign(), y.sign()); s != 0 || x.digits == "" {
 		return s
 	}
-	return x.sign() * cmp.Or(cmp.Compare(len(x.digits)+x.exponent, len(y.digits)+y.exponent), strings.Compare(x.digits, y.digits))
+	// The signs are equal. Compare the positions of the first digits, and then the digits themselves.
+	byMagnitude := cmp.Compare(len(x.digits)+x.exponent, len(y.digits)+y.exponent)
+	byDigits := strings.Compare(x.digits, y.digits)
+	return x.sign() * cmp.Or(byMagnitude, byDigits)
 }
 
 func (d decimal) sign() int {

@@ -35,14 +35,15 @@ func (r *replacer) replace(v reflect.Value, depth int) {
 		r.replaceAny(v, depth)
 	case reflect.Pointer:
 		if !v.IsNil() && v.CanSet() {
-			own := reflect.New(v.Type().Elem())
-			own.Elem().Set(v.Elem())
-			r.replace(own.Elem(), depth-1)
-			v.Set(own)
+			clone := reflect.New(v.Type().Elem())
+			clone.Elem().Set(v.Elem())
+			r.replace(clone.Elem(), depth-1)
+			v.Set(clone)
 		}
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if f := v.Type().Field(i); f.IsExported() || f.Anonymous && f.Type.Kind() == reflect.Struct {
+			f := v.Type().Field(i)
+			if f.IsExported() || (f.Anonymous && f.Type.Kind() == reflect.Struct) {
 				r.replace(v.Field(i), depth-1)
 			}
 		}
@@ -52,23 +53,23 @@ func (r *replacer) replace(v reflect.Value, depth int) {
 		}
 	case reflect.Slice:
 		if !v.IsNil() {
-			own := reflect.MakeSlice(v.Type(), v.Len(), v.Len())
-			reflect.Copy(own, v)
-			for i := range own.Len() {
-				r.replace(own.Index(i), depth-1)
+			clone := reflect.MakeSlice(v.Type(), v.Len(), v.Len())
+			reflect.Copy(clone, v)
+			for i := range clone.Len() {
+				r.replace(clone.Index(i), depth-1)
 			}
-			v.Set(own)
+			v.Set(clone)
 		}
 	case reflect.Map:
 		if !v.IsNil() {
-			own := reflect.MakeMapWithSize(v.Type(), v.Len())
-			for each := v.MapRange(); each.Next(); {
+			clone := reflect.MakeMapWithSize(v.Type(), v.Len())
+			for entry := v.MapRange(); entry.Next(); {
 				item := reflect.New(v.Type().Elem()).Elem()
-				item.Set(each.Value())
+				item.Set(entry.Value())
 				r.replace(item, depth-1)
-				own.SetMapIndex(each.Key(), item)
+				clone.SetMapIndex(entry.Key(), item)
 			}
-			v.Set(own)
+			v.Set(clone)
 		}
 	}
 }

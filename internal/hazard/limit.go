@@ -43,22 +43,25 @@ func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Cou
 
 // LogFor is like Log, but words the remedy for the given kind of client.
 func (l *Limiter) LogFor(ctx context.Context, to *slog.Logger, now time.Time, h Counted, client ext.ClientKind, attrs ...any) {
-	if n := l.admit(now, h); n > 0 {
-		message := "hazard: a transaction may not be atomic"
-		switch h.Kind {
-		case ext.HazardRefused:
-			message = "hazard: a transaction rolls back because it would not have been atomic"
-		case ext.HazardUndecided:
-			message = "hazard: a statement has answered from a row whose holder may still roll back"
-		}
-		line := append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", loggedRemedy(h.Kind, client), "count", n}, attrs...)
-		for _, fact := range [][2]string{{"business_key", h.BusinessKey}, {"service", h.Service}, {"call", h.Call}, {"table", h.Table}} {
-			if fact[1] != "" {
-				line = append(line, fact[0], fact[1])
-			}
-		}
-		to.WarnContext(ctx, message, line...)
+	count := l.admit(now, h)
+	if count <= 0 {
+		return
 	}
+	message := "hazard: a transaction may not be atomic"
+	switch h.Kind {
+	case ext.HazardRefused:
+		message = "hazard: a transaction rolls back because it would not have been atomic"
+	case ext.HazardUndecided:
+		message = "hazard: a statement has answered from a row whose holder may still roll back"
+	}
+	line := append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", loggedRemedy(h.Kind, client), "count", count}, attrs...)
+	optional := []struct{ key, value string }{{"business_key", h.BusinessKey}, {"service", h.Service}, {"call", h.Call}, {"table", h.Table}}
+	for _, attr := range optional {
+		if attr.value != "" {
+			line = append(line, attr.key, attr.value)
+		}
+	}
+	to.WarnContext(ctx, message, line...)
 }
 
 // loggedRemedy returns the remedy for a log line, with a pointer to the error reference.
@@ -84,7 +87,8 @@ func (l *Limiter) admit(now time.Time, h Counted) (count int) {
 	}
 	w.unlogged += h.Count
 	if w.lines < Examples {
-		count, w.unlogged = w.unlogged, 0
+		count = w.unlogged
+		w.unlogged = 0
 		w.lines++
 	}
 	l.windows[h.Kind] = w
@@ -132,6 +136,7 @@ func (q *Queue) Take() (reports []Counted) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	reports = append(q.reports, q.calls...)
-	q.reports, q.calls = nil, nil
+	q.reports = nil
+	q.calls = nil
 	return reports
 }

@@ -102,7 +102,7 @@ func (s *callSampler) admit(now time.Time, name string) (route string, warn, sam
 	route = s.routes.Of(name)
 	u, known := s.usage[route]
 	// Warn about otherRoutes once an hour, so that a full table does not hide new routes forever.
-	warn = !known || route == otherRoutes && now.Sub(u.warnedAt) >= time.Hour
+	warn = !known || (route == otherRoutes && now.Sub(u.warnedAt) >= time.Hour)
 	if warn {
 		u.warnedAt = now
 	}

@@ -11,5 +11,5 @@ var istio4, istio6 = netip.MustParseAddr("127.0.0.6"), netip.MustParseAddr("::6"
 // is. If distrust is true, every loopback address counts as a proxy.
 func Proxied(peer netip.Addr, distrust bool) bool {
 	peer = peer.Unmap().WithZone("")
-	return peer == istio4 || peer == istio6 || distrust && peer.IsLoopback()
+	return peer == istio4 || peer == istio6 || (distrust && peer.IsLoopback())
 }

@@ -32,13 +32,15 @@ var (
 // mysqlError is the rule for MySQL errors. It keeps the name of a violated unique key.
 func mysqlError(text string) (at int, kept string) {
 	for _, match := range mysqlStart.FindAllStringSubmatchIndex(text, -1) {
-		number, class := text[match[2]:match[3]], ""
+		number := text[match[2]:match[3]]
+		class := "" // the first two characters of the SQLSTATE, if the message has one
 		if match[4] >= 0 {
 			class = text[match[4]:match[5]]
 		}
 		// A syntax error quotes the statement, and SIGNAL may use any class.
 		quotes := number == "1064" || number == "1644"
-		if slices.Contains(namesOnlyNumbers, number) || slices.Contains(namesOnlyClasses, class) && !quotes {
+		namesOnly := slices.Contains(namesOnlyNumbers, number) || (slices.Contains(namesOnlyClasses, class) && !quotes)
+		if namesOnly {
 			continue
 		}
 		if key := mysqlKey.FindStringSubmatch(text[match[1]:]); key != nil {
@@ -63,9 +65,11 @@ func postgresError(text string) (at int, kept string) {
 		return -1, ""
 	}
 	for _, state := range slices.Backward(states) {
-		// The values of a violated constraint are in the error's detail, which the drivers do not print.
+		// Class 23 is for violated constraints. Their values are in the error's detail, which the drivers do not print.
 		class := state[1][:2]
-		if state[1] == "42601" || class != "23" && !slices.Contains(namesOnlyClasses, class) {
+		namesOnly := class == "23" || slices.Contains(namesOnlyClasses, class)
+		isSyntaxError := state[1] == "42601" // quotes the statement
+		if isSyntaxError || !namesOnly {
 			return at, state[0]
 		}
 	}

@@ -27,7 +27,8 @@ func Text(text string) string {
 	first := -1
 	rest := ""
 	for _, find := range rules {
-		if at, kept := find(text); at >= 0 && (first < 0 || at < first) {
+		at, kept := find(text)
+		if at >= 0 && (first < 0 || at < first) {
 			first = at
 			rest = kept
 		}
@@ -40,7 +41,10 @@ func Text(text string) string {
 
 // Error returns an error with the redacted message of err. It returns err itself if there is nothing to remove.
 func Error(err error) error {
-	if _, done := err.(redacted); done || err == nil { // a second pass would remove the names that follow a Mark
+	if err == nil {
+		return nil
+	}
+	if _, ok := err.(redacted); ok { // a second pass would remove the names that follow a Mark
 		return err
 	}
 	whole := err.Error()

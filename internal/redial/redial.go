@@ -33,7 +33,8 @@ func New(t *http.Transport) *Transport {
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	used := t.current.Load()
 	response, err := used.RoundTrip(r)
-	if err != nil && errors.Is(r.Context().Err(), context.DeadlineExceeded) && t.current.CompareAndSwap(used, used.Clone()) {
+	timedOut := err != nil && errors.Is(r.Context().Err(), context.DeadlineExceeded)
+	if timedOut && t.current.CompareAndSwap(used, used.Clone()) { // the clone has no connections yet
 		used.CloseIdleConnections() // busy connections close later, by the idle timeout
 	}
 	return response, err

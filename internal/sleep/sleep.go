@@ -8,8 +8,11 @@ import (
 
 // For waits for the duration d. If ctx ends first, For returns the context's error.
 func For(ctx context.Context, d time.Duration) error {
-	if err := ctx.Err(); err != nil || d <= 0 {
+	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if d <= 0 {
+		return nil
 	}
 	select {
 	case <-time.After(d):

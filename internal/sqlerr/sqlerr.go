@@ -137,7 +137,8 @@ func (c class) has(err error) bool {
 
 // MySQLNumber returns the Number of the first error in err's tree whose type is named MySQLError, or 0.
 func MySQLNumber(err error) uint16 {
-	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct && v.Type().Name() == "MySQLError" {
+	v := reflect.Indirect(reflect.ValueOf(err))
+	if v.Kind() == reflect.Struct && v.Type().Name() == "MySQLError" {
 		if n := v.FieldByName("Number"); n.CanUint() {
 			return uint16(n.Uint())
 		}

@@ -52,5 +52,8 @@ func mistakeIn(line []byte) string {
 
 // isForbiddenInYAML reports whether r is a control character or a noncharacter that YAML does not allow.
 func isForbidden(r rune) bool {
-	return unicode.IsControl(r) && !strings.ContainsRune("\t\r\n\u0085", r) || r == 0xFFFE || r == 0xFFFF
+	if r == 0xFFFE || r == 0xFFFF {
+		return true
+	}
+	return unicode.IsControl(r) && !strings.ContainsRune("\t\r\n\u0085", r)
 }

@@ -30,8 +30,8 @@ func (c Codec) Survives(t *testing.T, messages []protocol.Message) {
 		for _, names := range []codec.Names{codec.Apache, codec.IO} {
 			body, err := c.Append([]byte("before"), m, names)
 			require.NoError(t, err, "%T", m)
-			require.Equal(t, "before", string(body[:6]))
-			got, gotNames, err := c.Decode(body[6:])
+			require.Equal(t, "before", string(body[:len("before")]))
+			got, gotNames, err := c.Decode(body[len("before"):])
 			require.NoError(t, err, "%T %x", m, body)
 			require.Equal(t, m, got)
 			require.Equal(t, names, gotNames)

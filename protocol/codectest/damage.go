@@ -31,11 +31,11 @@ func EachDamage(body []byte, f func(damaged []byte)) (calls int) {
 	}
 	calls = len(body)
 	for i, was := range body {
-		values := []byte{was ^ 1<<(i%8)}
+		values := []byte{was ^ (1 << (i % 8))}
 		if *everything || !withinText(body, i) {
 			values = []byte{0x00, 0x7f, 0xff}
 			for bit := range 8 {
-				values = append(values, was^1<<bit)
+				values = append(values, was^(1<<bit))
 			}
 		}
 		for _, value := range values {

@@ -23,7 +23,7 @@ type Random struct {
 func (r Random) Message() protocol.Message {
 	switch r.IntN(12) {
 	case 0:
-		messages, ids := r.several(func(m protocol.Message) bool { return m.TypeCode()%2 == 1 })
+		messages, ids := r.several(isRequest)
 		return &protocol.Merged{Messages: messages, IDs: ids}
 	case 1:
 		messages, _ := r.several(isTxResult)
@@ -35,6 +35,10 @@ func (r Random) Message() protocol.Message {
 	return r.single()
 }
 
+// isRequest reports whether m is a request, which has an odd type code.
+func isRequest(m protocol.Message) bool { return m.TypeCode()%2 == 1 }
+
+// isTxResult reports whether m is a response about a transaction. These have the even type codes below TypeMerged.
 func isTxResult(m protocol.Message) bool {
 	return m.TypeCode()%2 == 0 && m.TypeCode() < protocol.TypeMerged
 }
@@ -59,7 +63,8 @@ func (r Random) several(fits func(protocol.Message) bool) (messages []protocol.M
 		for !fits(m) {
 			m = r.single()
 		}
-		messages, ids = append(messages, m), append(ids, r.number())
+		messages = append(messages, m)
+		ids = append(ids, r.number())
 	}
 	return messages, ids
 }
@@ -76,7 +81,8 @@ func (r Random) fill(v reflect.Value, name string) {
 		}
 	case reflect.String:
 		long := name == "LockKey" || name == "ApplicationData" || name == "ResourceIDs"
-		v.SetString(r.text(long, long || name == "ExtraData" || name == "Message" || name == "Name"))
+		mayBeEmpty := long || name == "ExtraData" || name == "Message" || name == "Name"
+		v.SetString(r.text(long, mayBeEmpty))
 	case reflect.Bool:
 		v.SetBool(r.IntN(2) == 0)
 	case reflect.Uint8:
@@ -88,7 +94,9 @@ func (r Random) fill(v reflect.Value, name string) {
 	case reflect.Int32:
 		v.SetInt(int64(r.number()))
 	default:
-		v.SetInt(int64(r.number())<<32 ^ int64(r.number())>>r.IntN(63))
+		high := int64(r.number()) << 32
+		low := int64(r.number()) >> r.IntN(63)
+		v.SetInt(high ^ low)
 	}
 }
 
@@ -133,7 +141,8 @@ func (r Random) number() int32 {
 	case 0:
 		return int32(r.IntN(64) - 32)
 	case 1:
-		return [...]int32{0, math.MaxInt32, math.MinInt32, -2048, 2047, -262144, 262143, 127, 128}[r.IntN(9)]
+		boundaries := [...]int32{0, math.MaxInt32, math.MinInt32, -2048, 2047, -262144, 262143, 127, 128}
+		return boundaries[r.IntN(len(boundaries))]
 	}
 	return int32(r.Uint32()) >> r.IntN(31)
 }
@@ -155,12 +164,15 @@ func (r Random) text(long, mayBeEmpty bool) string {
 			n = 0
 		}
 	}
-	if r.IntN(8) > 0 {
-		return strings.Repeat("jdbc:mysql://127.0.0.1/db", n/25+1)[:n]
+
+	if r.IntN(8) > 0 { // most strings are plain ASCII
+		const ascii = "jdbc:mysql://127.0.0.1/db"
+		return strings.Repeat(ascii, n/len(ascii)+1)[:n]
 	}
+	unusual := []rune("a\x00é桥\ufffd\uffff😀𝄞;:^,")
 	var b strings.Builder
 	for range n {
-		b.WriteRune([]rune("a\x00é桥\ufffd\uffff😀𝄞;:^,")[r.IntN(12)])
+		b.WriteRune(unusual[r.IntN(len(unusual))])
 	}
 	return b.String()
 }

@@ -63,8 +63,11 @@ func readWhole(z io.Reader, packed *bytes.Reader, body []byte, sizes string) err
 	if _, err := io.ReadFull(z, body); err != nil {
 		return err
 	}
+
+	// Try to read one more byte, which must fail with io.EOF.
 	var more [1]byte
-	switch _, err := io.ReadFull(z, more[:]); {
+	_, err := io.ReadFull(z, more[:])
+	switch {
 	case err == nil:
 		return fmt.Errorf("it is longer than its %s says", sizes)
 	case !errors.Is(err, io.EOF):
@@ -76,5 +79,6 @@ func readWhole(z io.Reader, packed *bytes.Reader, body []byte, sizes string) err
 }
 
 func (p *Pool) appendGzip(dst, body []byte) ([]byte, error) {
-	return appendBy(&p.gzipWriters, func(out io.Writer) (writer, error) { return gzip.NewWriterLevel(out, gzip.BestSpeed) }, dst, body)
+	newWriter := func(out io.Writer) (writer, error) { return gzip.NewWriterLevel(out, gzip.BestSpeed) }
+	return appendBy(&p.gzipWriters, newWriter, dst, body)
 }

@@ -15,9 +15,16 @@ const (
 	lz4Magic = "LZ4Block"
 	// The offsets of the fields in a block's header: the token, the compressed length, the decompressed length, and the
 	// checksum. The token holds the method in its high four bits, and the level in its low four bits.
-	lz4Token, lz4Packed, lz4Expanded, lz4Sum, lz4HeaderLen = 8, 9, 13, 17, 21
+	lz4Token     = 8
+	lz4Packed    = 9
+	lz4Expanded  = 13
+	lz4Sum       = 17
+	lz4HeaderLen = 21
 
-	lz4Raw, lz4Compressed byte = 0x10, 0x20
+	// The methods of a block: its data is either stored unchanged or compressed.
+	lz4Raw        byte = 0x10
+	lz4Compressed byte = 0x20
+
 	// Blocks of level n hold at most 1024<<n bytes. Seata writes level 0.
 	lz4BlockLen     = 1 << 10
 	lz4HighestLevel = 15
@@ -77,13 +84,14 @@ func (p *Pool) unlz4(buf, packed []byte, limit int) ([]byte, error) {
 	}
 	for filled := 0; filled < len(body); {
 		block, rest, err := nextLZ4(packed)
-		if err == nil {
-			err = block.expand(body[filled : filled+block.expanded : filled+block.expanded])
-		}
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
-		filled += block.expanded
+		end := filled + block.expanded
+		if err := block.expand(body[filled:end:end]); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
+		}
+		filled = end
 		packed = rest
 	}
 	return body, nil
@@ -99,15 +107,18 @@ func lz4Size(packed []byte) (size uint64, err error) {
 			return 0, err
 		}
 		size += uint64(block.expanded)
-		switch {
-		case block.expanded > 0:
-		case block.sum != 0:
-			return 0, errors.New("an end with a checksum")
-		case len(packed) > 0:
-			return 0, fmt.Errorf("%d bytes after its end", len(packed))
-		default:
-			return size, nil
+		if block.expanded > 0 {
+			continue
 		}
+
+		// The empty block ends the stream.
+		if block.sum != 0 {
+			return 0, errors.New("an end with a checksum")
+		}
+		if len(packed) > 0 {
+			return 0, fmt.Errorf("%d bytes after its end", len(packed))
+		}
+		return size, nil
 	}
 }
 
@@ -115,10 +126,14 @@ func lz4Size(packed []byte) (size uint64, err error) {
 func (b *lz4Block) expand(dst []byte) error {
 	if b.method == lz4Raw {
 		copy(dst, b.packed)
-	} else if n, err := lz4.UncompressBlock(b.packed, dst); err != nil {
-		return err
-	} else if n != len(dst) {
-		return fmt.Errorf("a block of %d bytes where its header says %d", n, len(dst))
+	} else {
+		n, err := lz4.UncompressBlock(b.packed, dst)
+		if err != nil {
+			return err
+		}
+		if n != len(dst) {
+			return fmt.Errorf("a block of %d bytes where its header says %d", n, len(dst))
+		}
 	}
 	if xxh32(dst, lz4Seed)&lz4SumMask != b.sum {
 		return errors.New("wrong checksum")
@@ -166,7 +181,8 @@ func appendLZ4Block(c *lz4.Compressor, b, block []byte) ([]byte, error) {
 }
 
 func appendLZ4Header(b []byte, method byte, packed, expanded int, sum uint32) []byte {
-	b = append(append(b, lz4Magic...), method)
+	b = append(b, lz4Magic...)
+	b = append(b, method)
 	b = binary.LittleEndian.AppendUint32(b, uint32(packed))
 	b = binary.LittleEndian.AppendUint32(b, uint32(expanded))
 	return binary.LittleEndian.AppendUint32(b, sum)

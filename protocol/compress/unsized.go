@@ -37,19 +37,23 @@ func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte,
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	size := n + int(more)
-	if err := checkSize(uint64(size), limit); err != nil || size == n {
+	if err := checkSize(uint64(size), limit); err != nil {
 		return buf[:n:n], err
 	}
+	if size == n { // the body has exactly the length of buf
+		return buf[:n:n], nil
+	}
+
+	// Decompress the body again, into a buffer of the measured size.
 	r, err = open()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	body := make([]byte, size)
-	_, err = io.ReadFull(r, body)
-	if err == nil {
-		_, err = io.Copy(io.Discard, r) // read to the end, which verifies the checksum
+	if _, err := io.ReadFull(r, body); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	if err != nil {
+	if _, err := io.Copy(io.Discard, r); err != nil { // read to the end, which verifies the checksum
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return body, nil

@@ -21,12 +21,24 @@ const (
 	zipDescriptorLen   = 16
 	zipMinLen          = zipHeaderLen + zipDescriptorLen
 
-	zipVersion      = 20 // 2.0, the first version that supports deflate
-	zipSizesFollow  = 1 << 3
-	zipNamesAreUTF8 = 1 << 11
-	zipDeflated     = 8
-	zipNewYear1980  = 1<<5 | 1
-	zipName         = "zip"
+	zipVersion      = 20       // 2.0, the first version that supports deflate
+	zipSizesFollow  = 1 << 3   // a flag: the checksum and the sizes are in the descriptor
+	zipNamesAreUTF8 = 1 << 11  // a flag: the entry's name is UTF-8
+	zipDeflated     = 8        // the compression method
+	zipNewYear1980  = 1<<5 | 1 // the modification date, 1 January 1980, in MS-DOS format
+	zipName         = "zip"    // the entry's name
+)
+
+// The offsets of the fields that this package reads from the header and from the descriptor.
+const (
+	zipHeaderFlagsOffset    = 6
+	zipHeaderMethodOffset   = 8
+	zipHeaderNameLenOffset  = 26
+	zipHeaderExtraLenOffset = 28
+
+	zipDescriptorChecksumOffset     = 4
+	zipDescriptorPackedSizeOffset   = 8
+	zipDescriptorExpandedSizeOffset = 12
 )
 
 // flateReader pairs a decompressor with its input reader, so that both are pooled together.
@@ -43,7 +55,7 @@ func (p *Pool) unzip(buf, packed []byte, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	descriptor := packed[len(packed)-zipDescriptorLen:]
-	size := binary.LittleEndian.Uint32(descriptor[12:])
+	size := binary.LittleEndian.Uint32(descriptor[zipDescriptorExpandedSizeOffset:])
 	body, err := outputBuffer(buf, uint64(size), packed, gzipRatio, limit)
 	if err != nil {
 		return nil, err
@@ -57,11 +69,11 @@ func (p *Pool) unzip(buf, packed []byte, limit int) ([]byte, error) {
 	err = r.fill(body)
 	r.packed.Reset(nil)
 	p.flateReaders.Put(r)
-	if err == nil && crc32.ChecksumIEEE(body) != binary.LittleEndian.Uint32(descriptor[4:]) {
-		err = errors.New("wrong checksum")
-	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	if crc32.ChecksumIEEE(body) != binary.LittleEndian.Uint32(descriptor[zipDescriptorChecksumOffset:]) {
+		return nil, fmt.Errorf("%w: %w", ErrDamaged, errors.New("wrong checksum"))
 	}
 	return body, nil
 }
@@ -74,17 +86,21 @@ func zipContent(packed []byte) ([]byte, error) {
 	if string(packed[:4]) != zipHeaderMagic {
 		return nil, fmt.Errorf("it begins with %x", packed[:4])
 	}
-	flags := binary.LittleEndian.Uint16(packed[6:])
-	method := binary.LittleEndian.Uint16(packed[8:])
+	flags := binary.LittleEndian.Uint16(packed[zipHeaderFlagsOffset:])
+	method := binary.LittleEndian.Uint16(packed[zipHeaderMethodOffset:])
 	if flags&^zipNamesAreUTF8 != zipSizesFollow || method != zipDeflated {
 		return nil, fmt.Errorf("flags %#x and method %d, Java writes a deflated entry with its sizes behind it", flags, method)
 	}
-	start := zipHeaderLen + int(binary.LittleEndian.Uint16(packed[26:])) + int(binary.LittleEndian.Uint16(packed[28:]))
+
+	nameLen := int(binary.LittleEndian.Uint16(packed[zipHeaderNameLenOffset:]))
+	extraLen := int(binary.LittleEndian.Uint16(packed[zipHeaderExtraLenOffset:]))
+	start := zipHeaderLen + nameLen + extraLen
 	end := len(packed) - zipDescriptorLen
 	if start > end || string(packed[end:end+4]) != zipDescriptorMagic {
 		return nil, errors.New("it does not end with a descriptor")
 	}
-	if size := binary.LittleEndian.Uint32(packed[end+8:]); uint64(size) != uint64(end-start) {
+	size := binary.LittleEndian.Uint32(packed[end+zipDescriptorPackedSizeOffset:])
+	if uint64(size) != uint64(end-start) {
 		return nil, fmt.Errorf("%d packed bytes where its descriptor says %d", end-start, size)
 	}
 	return packed[start:end], nil
@@ -127,5 +143,6 @@ func (p *Pool) appendZip(dst, body []byte) ([]byte, error) {
 }
 
 func (p *Pool) appendFlate(dst, body []byte) ([]byte, error) {
-	return appendBy(&p.flateWriters, func(out io.Writer) (writer, error) { return flate.NewWriter(out, flate.BestSpeed) }, dst, body)
+	newWriter := func(out io.Writer) (writer, error) { return flate.NewWriter(out, flate.BestSpeed) }
+	return appendBy(&p.flateWriters, newWriter, dst, body)
 }

@@ -48,5 +48,6 @@ func (r *zlibReader) open(packed []byte) (io.Reader, error) {
 }
 
 func (p *Pool) appendZlib(dst, body []byte) ([]byte, error) {
-	return appendBy(&p.zlibWriters, func(out io.Writer) (writer, error) { return zlib.NewWriterLevel(out, zlib.BestSpeed) }, dst, body)
+	newWriter := func(out io.Writer) (writer, error) { return zlib.NewWriterLevel(out, zlib.BestSpeed) }
+	return appendBy(&p.zlibWriters, newWriter, dst, body)
 }

@@ -37,7 +37,10 @@ func DatabaseOf(applicationData string) string {
 			Server string `json:"server"`
 		} `json:"qiao-origin"`
 	}
-	if !strings.HasPrefix(applicationData, originPrefix) || json.Unmarshal([]byte(applicationData), &data) != nil {
+	if !strings.HasPrefix(applicationData, originPrefix) {
+		return ""
+	}
+	if err := json.Unmarshal([]byte(applicationData), &data); err != nil {
 		return ""
 	}
 	return data.Origin.Server
@@ -70,7 +73,8 @@ func (f BranchFlag) AddTo(applicationData string) string {
 	if !strings.HasPrefix(applicationData, originPrefix) {
 		return applicationData
 	}
-	return applicationData[:len(applicationData)-1] + "," + string(f) + "}"
+	withoutClosingBrace := applicationData[:len(applicationData)-1]
+	return withoutClosingBrace + "," + string(f) + "}"
 }
 
 // In reports whether the application data contains the flag.
@@ -87,7 +91,8 @@ const requestKeyPrefix = `{"qiao-request":`
 // The request keys of all clients other than the Go SDK are stored this way. They cannot be stored in the branch's own
 // field for the key, because every release assumes that a branch with a key in that field comes from the Go SDK.
 func WithRequestKey(applicationData, key string) string {
-	members, isObject := strings.CutPrefix(strings.TrimSpace(cmp.Or(applicationData, "{}")), "{")
+	object := strings.TrimSpace(cmp.Or(applicationData, "{}"))
+	members, isObject := strings.CutPrefix(object, "{") // members keeps the closing brace
 	if !isObject || !json.Valid([]byte("{"+members)) {
 		return applicationData
 	}

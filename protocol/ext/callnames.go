@@ -30,7 +30,8 @@ func NameCalls(names []string) CallNames {
 		if len(text)+len(word) >= maxCallNames {
 			break
 		}
-		text = append(append(text, word...), ' ')
+		text = append(text, word...)
+		text = append(text, ' ')
 	}
 	return CallNames(strings.TrimRight(string(text), " "))
 }

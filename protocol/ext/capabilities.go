@@ -42,7 +42,11 @@ const (
 
 // capabilityNames holds the wire name of each bit. Extended and Listed have no name, because they are not part of the
 // list.
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify", "hidden-errors"}
+var capabilityNames = []string{
+	"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive",
+	"", "", // Extended and Listed
+	"warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify", "hidden-errors",
+}
 
 // The base capabilities of a coordinator node and of a client in this release. Callers add further capabilities to
 // them.
@@ -149,8 +153,14 @@ func (e Hello) Head() Head {
 
 // ParseHello decodes h.
 func ParseHello(h Head) Hello {
-	can := parseCapabilities(h, CanInquire.If(has(h, protocol.HeadLevel)))
-	return Hello{can, h[protocol.HeadToken], h[protocol.HeadDatabases], h[protocol.HeadServers], h[protocol.HeadPreset]}
+	assumed := CanInquire.If(has(h, protocol.HeadLevel))
+	return Hello{
+		Capabilities: parseCapabilities(h, assumed),
+		Token:        h[protocol.HeadToken],
+		Databases:    h[protocol.HeadDatabases],
+		Servers:      h[protocol.HeadServers],
+		Preset:       h[protocol.HeadPreset],
+	}
 }
 
 // Welcome is sent with the response to a Hello that has `qiao` or `seata-undo`. It describes the node to the client.
@@ -174,7 +184,13 @@ func (e Welcome) Head() Head {
 
 // ParseWelcome decodes h.
 func ParseWelcome(h Head) Welcome {
-	reserve := h[protocol.HeadReserve]
-	unlisted := CanCheckTables | CanShare | CanClaim | CanReserve.If(reserve != "") | ReserveFirst.If(reserve == protocol.ReserveFirst)
-	return Welcome{parseCapabilities(h, unlisted.If(has(h, protocol.HeadLevel))), h[protocol.HeadReason]}
+	// An older Qiao node sends no list, so its capabilities are inferred from its other keys.
+	var assumed Capabilities
+	if has(h, protocol.HeadLevel) {
+		reserve := h[protocol.HeadReserve]
+		assumed = CanCheckTables | CanShare | CanClaim
+		assumed |= CanReserve.If(reserve != "")
+		assumed |= ReserveFirst.If(reserve == protocol.ReserveFirst)
+	}
+	return Welcome{Capabilities: parseCapabilities(h, assumed), Reason: h[protocol.HeadReason]}
 }

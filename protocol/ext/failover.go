@@ -44,26 +44,46 @@ func (s Sighting) Replaces(before Sighting) bool {
 // Text encodes s as an element of Hello.Servers. It sends the sighting's age instead of its time, so that the clocks of
 // client and coordinator need not agree.
 func (s Sighting) Text(now time.Time) string {
-	if s.Server+s.Cluster+s.Catalog == "" {
+	if s.Server == "" && s.Cluster == "" && s.Catalog == "" {
 		return ""
 	}
-	text := s.Server + "@" + number(max(now.Sub(s.At).Milliseconds(), 0), true) + "@" + flagText(s.Reported)
-	return text + strings.TrimRight("@"+s.Files+"@"+s.Cluster+"@"+s.Catalog, "@")
+	ageMillis := max(now.Sub(s.At).Milliseconds(), 0)
+	required := s.Server + "@" + number(ageMillis, true) + "@" + flagText(s.Reported)
+	optional := strings.TrimRight("@"+s.Files+"@"+s.Cluster+"@"+s.Catalog, "@")
+	return required + optional
 }
 
 // ParseSighting decodes an element of Hello.Servers. It returns the zero value if the element is invalid.
 func ParseSighting(text string, now time.Time) Sighting {
-	server, age, _ := strings.Cut(text, "@")
-	age, reported, _ := strings.Cut(age, "@")
-	reported, files, _ := strings.Cut(reported, "@")
-	files, cluster, _ := strings.Cut(files, "@")
-	cluster, catalog, _ := strings.Cut(cluster, "@")
-	catalog, _, _ = strings.Cut(catalog, "@") // ignore fields that later releases may add
-	millis, ok := parseNumber(age, 40)
-	if !ok || millis < 0 || server+cluster+catalog == "" || max(len(server), len(files), len(cluster), len(catalog)) > 64 {
+	const (
+		maxIdentityBytes = 64
+		maxAgeBits       = 40 // an age of this size cannot overflow a Duration
+	)
+
+	server, rest, _ := strings.Cut(text, "@")
+	age, rest, _ := strings.Cut(rest, "@")
+	reported, rest, _ := strings.Cut(rest, "@")
+	files, rest, _ := strings.Cut(rest, "@")
+	cluster, rest, _ := strings.Cut(rest, "@")
+	catalog, _, _ := strings.Cut(rest, "@") // ignore fields that later releases may add
+
+	ageMillis, ok := parseNumber(age, maxAgeBits)
+	if !ok || ageMillis < 0 {
 		return Sighting{}
 	}
-	return Sighting{server, now.Add(-time.Duration(millis) * time.Millisecond), reported == "1", files, cluster, catalog}
+	hasIdentity := server != "" || cluster != "" || catalog != ""
+	tooLong := max(len(server), len(files), len(cluster), len(catalog)) > maxIdentityBytes
+	if !hasIdentity || tooLong {
+		return Sighting{}
+	}
+	return Sighting{
+		Server:   server,
+		At:       now.Add(-time.Duration(ageMillis) * time.Millisecond),
+		Reported: reported == "1",
+		Files:    files,
+		Cluster:  cluster,
+		Catalog:  catalog,
+	}
 }
 
 // Sighter is implemented by resources that watch their database for failovers.
@@ -85,8 +105,11 @@ const (
 // FailoverHazard returns the hazard for a database failover that happened between from and to. Its text includes a
 // command that lists the transactions whose work may be lost.
 func FailoverHazard(resourceID string, from, to time.Time) Hazard {
-	return Hazard{Kind: HazardFailover, Cause: fmt.Sprintf("another server has taken over a database, and may lack the work of these transactions: "+
+	shellEscapedResource := strings.ReplaceAll(protocol.HideCredentials(resourceID), "'", `'\''`)
+	since := from.Add(-assumedLag).UTC().Format(time.RFC3339)
+	beganBefore := to.Add(assumedSkew).UTC().Format(time.RFC3339)
+	cause := fmt.Sprintf("another server has taken over a database, and may lack the work of these transactions: "+
 		"`qiao tx history --resource '%s' --since %s --began-before %s --limit 1000000`",
-		strings.ReplaceAll(protocol.HideCredentials(resourceID), "'", `'\''`),
-		from.Add(-assumedLag).UTC().Format(time.RFC3339), to.Add(assumedSkew).UTC().Format(time.RFC3339))}
+		shellEscapedResource, since, beganBefore)
+	return Hazard{Kind: HazardFailover, Cause: cause}
 }

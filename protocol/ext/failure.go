@@ -42,8 +42,12 @@ func (e Failure) Head() Head {
 // ParseFailure decodes h.
 func ParseFailure(h Head) Failure {
 	return Failure{
-		Code(h[protocol.HeadCode]), h[protocol.HeadStore], parseMillis(h[protocol.HeadBusy]),
-		h[protocol.HeadLeaving] != "", h[protocol.HeadAgain], h[protocol.HeadRefused] != "",
+		Code:    Code(h[protocol.HeadCode]),
+		Store:   h[protocol.HeadStore],
+		Busy:    parseMillis(h[protocol.HeadBusy]),
+		Leaving: h[protocol.HeadLeaving] != "",
+		Again:   h[protocol.HeadAgain],
+		Final:   h[protocol.HeadRefused] != "",
 	}
 }
 

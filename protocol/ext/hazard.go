@@ -113,8 +113,12 @@ func (k HazardKind) Harmless() bool { return k == HazardRefused }
 // Warning reports whether this kind is only a warning: it is advisory, and also fires no alert. Warnings are counted in
 // a separate metric, because deployed copies of the alert rule QiaoHazard fire for every kind that they do not know.
 func (k HazardKind) Warning() bool {
-	return k == HazardUndecided || k == HazardRunningCall || k == HazardStoredReply || k == HazardUnverifiedCall ||
-		k == HazardTwoCoordinators || k == HazardSharedTable || k == HazardHiddenError
+	switch k {
+	case HazardUndecided, HazardRunningCall, HazardStoredReply, HazardUnverifiedCall,
+		HazardTwoCoordinators, HazardSharedTable, HazardHiddenError:
+		return true
+	}
+	return false
 }
 
 // Remedy returns advice on how to handle hazards of this kind, worded for the Go SDK.

@@ -28,14 +28,15 @@ func IsSecret(key string) bool { return key == protocol.HeadToken }
 // put adds alternating keys and values to h, and returns the map. It skips pairs whose value is empty. If h is nil, a
 // map is allocated when the first pair is added.
 func put(h Head, pairs ...string) Head {
-	for ; len(pairs) > 0; pairs = pairs[2:] {
-		if pairs[1] == "" {
+	for i := 0; i < len(pairs); i += 2 {
+		key, value := pairs[i], pairs[i+1]
+		if value == "" {
 			continue
 		}
 		if h == nil {
 			h = Head{}
 		}
-		h[pairs[0]] = pairs[1]
+		h[key] = value
 	}
 	return h
 }

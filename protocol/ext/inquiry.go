@@ -125,6 +125,9 @@ func ParseReport(m protocol.Message) (r Report, ok bool) {
 		return r, false
 	}
 	data, ok := strings.CutPrefix(result.Message, inquiryMarker)
-	ok = ok && json.Unmarshal([]byte(data), &r) == nil
-	return r, ok
+	if !ok {
+		return r, false
+	}
+	err := json.Unmarshal([]byte(data), &r)
+	return r, err == nil
 }

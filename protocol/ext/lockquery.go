@@ -34,7 +34,13 @@ const (
 
 // OpOf returns the operation of a lock query.
 func OpOf(h Head) Op {
-	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables, OpCheckRead, OpCheckWrites, OpCheckDecided, OpReportHazard, OpKeepAlive, OpIdentify} {
+	// If a request has several of these keys, the first in this list wins. For example, a Release also has the key of
+	// OpReserve.
+	byPrecedence := [...]Op{
+		OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables, OpCheckRead, OpCheckWrites, OpCheckDecided,
+		OpReportHazard, OpKeepAlive, OpIdentify,
+	}
+	for _, op := range byPrecedence {
 		if h[string(op)] != "" {
 			return op
 		}
@@ -170,14 +176,20 @@ func boundedCounters(text string) string {
 
 // Head encodes e.
 func (e Reserve) Head() Head {
-	return put(Register{Wait: e.Wait, Shared: e.Shared, Groups: e.Groups}.Head(),
-		protocol.HeadReserve, e.Holder, protocol.HeadCounters, boundedCounters(e.Counters))
+	h := Register{Wait: e.Wait, Shared: e.Shared, Groups: e.Groups}.Head()
+	return put(h, protocol.HeadReserve, e.Holder, protocol.HeadCounters, boundedCounters(e.Counters))
 }
 
 // ParseReserve decodes h.
 func ParseReserve(h Head) Reserve {
 	r := ParseRegister(h)
-	return Reserve{h[protocol.HeadReserve], r.Wait, r.Shared, r.Groups, boundedCounters(h[protocol.HeadCounters])}
+	return Reserve{
+		Holder:   h[protocol.HeadReserve],
+		Wait:     r.Wait,
+		Shared:   r.Shared,
+		Groups:   r.Groups,
+		Counters: boundedCounters(h[protocol.HeadCounters]),
+	}
 }
 
 // Turn is sent with a lockable response to Reserve.
@@ -241,7 +253,8 @@ type CheckDecided struct {
 
 // Head encodes e.
 func (e CheckDecided) Head() Head {
-	return put(Register{Wait: MillisOf(0), Shared: e.Shared, Groups: e.Groups}.Head(), protocol.HeadDecided, number(e.Cursor, true))
+	h := Register{Wait: MillisOf(0), Shared: e.Shared, Groups: e.Groups}.Head()
+	return put(h, protocol.HeadDecided, number(e.Cursor, true))
 }
 
 // ParseCheckDecided decodes h.
@@ -298,8 +311,15 @@ type ReportHazard struct {
 
 // Head encodes e.
 func (e ReportHazard) Head() Head {
-	return put(nil, protocol.HeadHazard, string(e.Kind), protocol.HeadCause, e.Cause, protocol.HeadCount, number(min(int64(e.Count), math.MaxInt32), e.Count > 1),
-		protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadCall, e.Call, protocol.HeadTable, e.Table, protocol.HeadBranch, number(e.Branch, e.Branch != 0))
+	count := min(int64(e.Count), math.MaxInt32)
+	return put(nil,
+		protocol.HeadHazard, string(e.Kind),
+		protocol.HeadCause, e.Cause,
+		protocol.HeadCount, number(count, e.Count > 1),
+		protocol.HeadBusinessKey, e.BusinessKey,
+		protocol.HeadCall, e.Call,
+		protocol.HeadTable, e.Table,
+		protocol.HeadBranch, number(e.Branch, e.Branch != 0))
 }
 
 // ParseReportHazard decodes h.

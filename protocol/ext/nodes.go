@@ -34,8 +34,14 @@ func (e Link) Head() Head {
 
 // ParseLink decodes h, and reports whether the registration comes from a node rather than a client.
 func ParseLink(h Head) (Link, bool) {
-	can := parseCapabilities(h, CanHTTP.If(h[protocol.HeadHTTP] != ""))
-	return Link{h[protocol.HeadNode], h[protocol.HeadMeant], h[protocol.HeadMember], can}, has(h, protocol.HeadNode)
+	assumed := CanHTTP.If(h[protocol.HeadHTTP] != "")
+	link := Link{
+		Node:         h[protocol.HeadNode],
+		Meant:        h[protocol.HeadMeant],
+		Member:       h[protocol.HeadMember],
+		Capabilities: parseCapabilities(h, assumed),
+	}
+	return link, has(h, protocol.HeadNode)
 }
 
 // Channel is sent with the RegisterRM and UnregisterRM by which a node announces its clients to another node over a
@@ -69,7 +75,12 @@ func (e Channel) Head() Head {
 
 // announced returns a client's capabilities in the form that is announced to other nodes. It clears Extended for any
 // client but the Go SDK, because older nodes recognize the Go SDK by that bit.
-func announced(c Capabilities) Capabilities { return c &^ Extended.If(!c.GoSDK()) }
+func announced(c Capabilities) Capabilities {
+	if c.GoSDK() {
+		return c
+	}
+	return c &^ Extended
+}
 
 // ParseChannel decodes h.
 func ParseChannel(h Head) (e Channel, err error) {
@@ -83,7 +94,8 @@ func ParseChannel(h Head) (e Channel, err error) {
 			return e, fmt.Errorf("another node sent the address %q, which is invalid: %w", text, err)
 		}
 	}
-	e.Unnamed, e.Capabilities = has(h, protocol.HeadUnnamed), announced(parseCapabilities(h, CanInquire))
+	e.Unnamed = has(h, protocol.HeadUnnamed)
+	e.Capabilities = announced(parseCapabilities(h, CanInquire))
 	return e, nil
 }
 
@@ -107,7 +119,8 @@ func (e Undelivered) Head() Head {
 
 // ParseUndelivered decodes h, and reports whether h marks the response as undelivered.
 func ParseUndelivered(h Head) (Undelivered, bool) {
-	return Undelivered{h[protocol.HeadUndelivered], has(h, protocol.HeadGone)}, has(h, protocol.HeadUndelivered)
+	e := Undelivered{Reason: h[protocol.HeadUndelivered], Gone: has(h, protocol.HeadGone)}
+	return e, has(h, protocol.HeadUndelivered)
 }
 
 // Forwarded is added to a request that a node forwards to the leader, or to the arbiter (the node that keeps the
@@ -128,13 +141,19 @@ type Forwarded struct {
 func (e Forwarded) Set(h Head) {
 	delete(h, protocol.HeadLevel)
 	delete(h, protocol.HeadOwnOnly)
-	h[protocol.HeadClient], h[protocol.HeadGroup] = e.ClientID, e.Group
+	h[protocol.HeadClient] = e.ClientID
+	h[protocol.HeadGroup] = e.Group
 	put(h, protocol.HeadLevel, flagText(e.Extended), protocol.HeadOwnOnly, flagText(e.OwnOnly))
 }
 
 // ParseForwarded decodes h.
 func ParseForwarded(h Head) Forwarded {
-	return Forwarded{h[protocol.HeadClient], h[protocol.HeadGroup], has(h, protocol.HeadLevel), has(h, protocol.HeadOwnOnly)}
+	return Forwarded{
+		ClientID: h[protocol.HeadClient],
+		Group:    h[protocol.HeadGroup],
+		Extended: has(h, protocol.HeadLevel),
+		OwnOnly:  has(h, protocol.HeadOwnOnly),
+	}
 }
 
 // IsForwarded reports whether a request comes from another node.

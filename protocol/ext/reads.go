@@ -189,7 +189,8 @@ func (e StaleWrite) Head() Head {
 func (e StaleWrite) Describe(resource string, rows []RowWrite) string {
 	const remedy = "; run the global transaction again, as tm.Options.Retries does, " +
 		"or give the query a context of datasource.AllowDirty if no write depends on it"
-	row := fmt.Sprintf("row %.200s of %s", rows[min(e.Index, len(rows)-1)].LockKey, protocol.HideCredentials(resource))
+	refused := rows[min(e.Index, len(rows)-1)]
+	row := fmt.Sprintf("row %.200s of %s", refused.LockKey, protocol.HideCredentials(resource))
 	switch {
 	case e.Query == "":
 		return "the coordinator has lost the reads of this transaction, because of a restart, a change of leader or their number, " +

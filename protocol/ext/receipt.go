@@ -56,7 +56,8 @@ func (c Call) String() string {
 func ParseCall(text string) (c Call) {
 	c.XID, text, _ = strings.Cut(text, ";")
 	for parameter := range strings.SplitSeq(text, ";") {
-		switch name, value, _ := strings.Cut(parameter, "="); {
+		name, value, _ := strings.Cut(parameter, "=")
+		switch {
 		case name == "path" && isPath(value):
 			c.Path = value
 		case name == "trail" && isPath(value):
@@ -79,7 +80,8 @@ const MaxCallTimeout = 24 * time.Hour
 // WithCallTimeout appends the parameter "timeout" to a value of Qiao-Call. The parameter is the time from the request's
 // arrival until the caller gives up. It is meant for the Java starter, so Call has no field for it.
 func WithCallTimeout(call string, timeout time.Duration) string {
-	return call + ";timeout=" + strconv.FormatInt(max(min(timeout, MaxCallTimeout).Milliseconds(), 1), 10)
+	millis := min(timeout, MaxCallTimeout).Milliseconds()
+	return call + ";timeout=" + strconv.FormatInt(max(millis, 1), 10)
 }
 
 // WithQueueLimit appends the parameter "wait" to a value of Qiao-Call. The parameter limits how long a Java service
@@ -97,7 +99,8 @@ func WithoutCallTimeout(call string) string {
 
 // isPath reports whether text has the form of a non-empty call path, such as "2.1.".
 func isPath(text string) bool {
-	return len(text) <= MaxPath && strings.HasSuffix(text, ".") && strings.Trim(text, ".0123456789abcdefghijklmnopqrstuvwxyz") == ""
+	const pathCharacters = ".0123456789abcdefghijklmnopqrstuvwxyz"
+	return len(text) <= MaxPath && strings.HasSuffix(text, ".") && strings.Trim(text, pathCharacters) == ""
 }
 
 // Mark identifies the scope that has registered a branch. A scope is one execution of code in a transaction: the
@@ -123,7 +126,10 @@ func (m Mark) String() string {
 func ParseMark(requestKey string) (Mark, bool) {
 	_, text, _ := strings.Cut(requestKey, markPrefix)
 	scope, path, ok := strings.Cut(text, "~")
-	if !ok || path != "" && !isPath(path) {
+	if !ok {
+		return Mark{}, false
+	}
+	if path != "" && !isPath(path) {
 		return Mark{}, false
 	}
 	id, err := strconv.ParseUint(scope, 36, 64)
@@ -169,7 +175,10 @@ type Work struct{ Scope, Branches uint64 }
 type Digest struct{ Count, Sum uint64 }
 
 // Add adds a scope to the set.
-func (d *Digest) Add(scope uint64) { d.Count, d.Sum = d.Count+1, d.Sum+scope }
+func (d *Digest) Add(scope uint64) {
+	d.Count++
+	d.Sum += scope
+}
 
 // The size limits of an encoded receipt in a reply and in a commit request, in bytes. The limit for replies is small
 // because nginx accepts only 4 KiB of headers in total by default.
@@ -200,7 +209,8 @@ func (r Receipt) encode(room int) string {
 	text := strconv.AppendInt(make([]byte, 0, 64), r.Transaction, 10)
 	for _, path := range r.Unverified {
 		if len(text) < room {
-			text = append(append(text, " ?"...), path...)
+			text = append(text, " ?"...)
+			text = append(text, path...)
 		}
 	}
 	for _, w := range r.Scopes {
@@ -226,7 +236,9 @@ func ParseReceipt(text string) (r Receipt, ok bool) {
 	for word := range strings.FieldsSeq(words) {
 		switch word[0] {
 		case '?':
-			r.Unverified, ok = append(r.Unverified, word[1:]), isPath(word[1:])
+			path := word[1:]
+			r.Unverified = append(r.Unverified, path)
+			ok = isPath(path)
 		case '+':
 			r.Folded.Count, r.Folded.Sum, ok = parsePair(word[1:])
 		default:
@@ -245,7 +257,9 @@ func base36(n uint64) string { return strconv.FormatUint(n, 36) }
 
 // appendPair appends "a:b", with both numbers in base 36.
 func appendPair(text []byte, a, b uint64) []byte {
-	return strconv.AppendUint(append(strconv.AppendUint(text, a, 36), ':'), b, 36)
+	text = strconv.AppendUint(text, a, 36)
+	text = append(text, ':')
+	return strconv.AppendUint(text, b, 36)
 }
 
 // parsePair decodes the output of appendPair.

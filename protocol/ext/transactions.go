@@ -126,8 +126,12 @@ func (e Commit) Head() Head {
 	if e.Receipt == nil {
 		return h
 	}
-	h = put(h, protocol.HeadPeriods, string(e.Periods), protocol.HeadFailedCalls, flagText(e.RollbackOnFailedCalls))
-	return put(h, protocol.HeadReceipt, e.Receipt.encode(commitRoom), protocol.HeadChecked, flagText(e.Checked), protocol.HeadCalls, string(e.Calls))
+	return put(h,
+		protocol.HeadPeriods, string(e.Periods),
+		protocol.HeadFailedCalls, flagText(e.RollbackOnFailedCalls),
+		protocol.HeadReceipt, e.Receipt.encode(commitRoom),
+		protocol.HeadChecked, flagText(e.Checked),
+		protocol.HeadCalls, string(e.Calls))
 }
 
 // ParseCommit decodes h. An invalid receipt is decoded as an empty receipt of transaction 0, which causes a mismatch.
@@ -172,7 +176,12 @@ func (e Verdict) Head() Head {
 
 // ParseVerdict decodes h.
 func ParseVerdict(h Head) Verdict {
-	return Verdict{h[protocol.HeadCompared] != "", h[protocol.HeadMismatch], HazardKind(h[protocol.HeadHazard]), h[protocol.HeadCall]}
+	return Verdict{
+		Compared: h[protocol.HeadCompared] != "",
+		Mismatch: h[protocol.HeadMismatch],
+		Kind:     HazardKind(h[protocol.HeadHazard]),
+		Call:     h[protocol.HeadCall],
+	}
 }
 
 // Rollback is sent with GlobalRollback, and with the GlobalReport of a saga that has failed.
@@ -218,7 +227,12 @@ func (e Outcome) Head() Head {
 // status UnKnown.
 func ParseOutcome(h Head) (Outcome, bool) {
 	status, _ := parseNumber(h[protocol.HeadStatus], 8)
-	return Outcome{protocol.GlobalStatus(status), h[protocol.HeadNever] != "", ParseConflict(h)}, h[protocol.HeadStatus] != ""
+	e := Outcome{
+		Status:         protocol.GlobalStatus(status),
+		NeverCommitted: h[protocol.HeadNever] != "",
+		Conflict:       ParseConflict(h),
+	}
+	return e, h[protocol.HeadStatus] != ""
 }
 
 // Register is sent with BranchRegister. If another transaction holds the rows, the response is Seata's usual failure,
@@ -258,7 +272,12 @@ func (e Register) AddTo(h Head) Head {
 // ParseRegister decodes h.
 func ParseRegister(h Head) Register {
 	shared, _ := parseNumber(h[protocol.HeadShared], 32)
-	return Register{h[protocol.HeadRequest], parseMillis(h[protocol.HeadWait]), int(max(shared, 0)), protocol.LockGroups(h[protocol.HeadLockGroups])}
+	return Register{
+		RequestKey: h[protocol.HeadRequest],
+		Wait:       parseMillis(h[protocol.HeadWait]),
+		Shared:     int(max(shared, 0)),
+		Groups:     protocol.LockGroups(h[protocol.HeadLockGroups]),
+	}
 }
 
 // Conflict is sent with a response that refuses a request because of row locks.

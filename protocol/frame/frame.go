@@ -32,6 +32,18 @@ const VersionLen = 3
 
 const magic = 0xdada
 
+// Offsets of the header fields. The offsets after versionOffset apply to versions 1 and 2 only. The package comment
+// shows the layout.
+const (
+	versionOffset     = 2
+	frameLenOffset    = 3
+	headLenOffset     = 7
+	messageTypeOffset = 9
+	codecOffset       = 10
+	compressorOffset  = 11
+	idOffset          = 12
+)
+
 // Message types.
 const (
 	Request           byte = 0
@@ -105,7 +117,10 @@ func AppendHeader(dst []byte, f *Frame) ([]byte, error) {
 	}
 	start := len(dst)
 	out := binary.BigEndian.AppendUint16(dst, magic)
-	out = append(out, f.Version, 0, 0, 0, 0, 0, 0, f.MessageType, f.Codec, f.Compressor)
+	out = append(out, f.Version)
+	out = append(out, 0, 0, 0, 0) // the frame's length, which Seal fills in
+	out = append(out, 0, 0)       // the length of header and head map, which is filled in below
+	out = append(out, f.MessageType, f.Codec, f.Compressor)
 	out = binary.BigEndian.AppendUint32(out, uint32(f.ID))
 	if len(f.Head) > 0 {
 		var err error
@@ -118,7 +133,7 @@ func AppendHeader(dst []byte, f *Frame) ([]byte, error) {
 	if n > MaxHeadLen {
 		return dst, fmt.Errorf("%w: %d bytes with the header, at most %d are allowed", ErrHead, n, MaxHeadLen)
 	}
-	binary.BigEndian.PutUint16(out[start+7:], uint16(n))
+	binary.BigEndian.PutUint16(out[start+headLenOffset:], uint16(n))
 	return out, nil
 }
 
@@ -128,10 +143,10 @@ func Seal(b []byte) error {
 	if len(b) > MaxLen {
 		return fmt.Errorf("%w: %d bytes, at most %d are allowed; split the work into smaller branches", ErrTooLarge, len(b), MaxLen)
 	}
-	if b[2] == V0 {
+	if b[versionOffset] == V0 {
 		return seal0(b)
 	}
-	binary.BigEndian.PutUint32(b[3:], uint32(len(b)))
+	binary.BigEndian.PutUint32(b[frameLenOffset:], uint32(len(b)))
 	return nil
 }
 
@@ -144,10 +159,10 @@ func VersionOf(b []byte) (byte, error) {
 	if m := binary.BigEndian.Uint16(b); m != magic {
 		return 0, fmt.Errorf("%w: it begins with %#04x instead of %#04x; is the peer a Seata client or server?", ErrMagic, m, magic)
 	}
-	if v := b[2]; v > V2 {
+	if v := b[versionOffset]; v > V2 {
 		return 0, fmt.Errorf("%w %d: versions 0 to 2 are spoken here, those of all Seata releases to 2.7; use a peer of those", ErrVersion, v)
 	}
-	return b[2], nil
+	return b[versionOffset], nil
 }
 
 // Length validates the first HeaderLen bytes of a frame of version 1 or 2, and returns the length of the whole frame,
@@ -164,8 +179,8 @@ func Length(header []byte, max int) (int, error) {
 	if v == V0 {
 		return 0, fmt.Errorf("%w 0: the connection began with a later one", ErrVersion)
 	}
-	full := binary.BigEndian.Uint32(header[3:])
-	head := binary.BigEndian.Uint16(header[7:])
+	full := binary.BigEndian.Uint32(header[frameLenOffset:])
+	head := binary.BigEndian.Uint16(header[headLenOffset:])
 	if head < HeaderLen || head > MaxHeadLen || uint32(head) > full {
 		return 0, fmt.Errorf("%w: frame of %d bytes with a header of %d", ErrLength, full, head)
 	}
@@ -178,7 +193,7 @@ func Length(header []byte, max int) (int, error) {
 // Decode parses b, which must hold exactly one frame. The result's Body aliases b. The error wraps one of this
 // package's sentinel errors.
 func Decode(b []byte) (Frame, error) {
-	if len(b) >= VersionLen && b[2] == V0 {
+	if len(b) >= VersionLen && b[versionOffset] == V0 {
 		return decode0(b)
 	}
 	n, err := Length(b, MaxLen)
@@ -188,17 +203,17 @@ func Decode(b []byte) (Frame, error) {
 	if n != len(b) {
 		return Frame{}, fmt.Errorf("%w: %d announced, %d present", ErrLength, n, len(b))
 	}
-	headLen := binary.BigEndian.Uint16(b[7:])
+	headLen := binary.BigEndian.Uint16(b[headLenOffset:])
 	head, err := decodeHead(b[HeaderLen:headLen])
 	if err != nil {
 		return Frame{}, err
 	}
 	return Frame{
-		Version:     b[2],
-		MessageType: b[9],
-		Codec:       b[10],
-		Compressor:  b[11],
-		ID:          int32(binary.BigEndian.Uint32(b[12:])),
+		Version:     b[versionOffset],
+		MessageType: b[messageTypeOffset],
+		Codec:       b[codecOffset],
+		Compressor:  b[compressorOffset],
+		ID:          int32(binary.BigEndian.Uint32(b[idOffset:])),
 		Head:        head,
 		Body:        b[headLen:],
 	}, nil

@@ -45,7 +45,8 @@ func decodeHead(b []byte) (map[string]string, error) {
 		return nil, nil
 	}
 	head := make(map[string]string)
-	for rest := string(b); len(rest) > 0; { // allocate once; keys and values are substrings
+	rest := string(b) // allocate once; keys and values are substrings
+	for len(rest) > 0 {
 		var key, value string
 		var isNull bool
 		var err error

@@ -13,6 +13,14 @@ const HeaderLen0 = 14
 // only by decoding it.
 const Unmeasured = -1
 
+// Offsets of the header fields of version 0. The package comment shows the layout.
+const (
+	flagsOffset0        = 3
+	typeOrLengthOffset0 = 4
+	idHighOffset0       = 6
+	idLowOffset0        = 10
+)
+
 // Flags of the header of version 0.
 const (
 	flagSeataCodec = 0x10
@@ -42,7 +50,7 @@ func Header0(header []byte) (Frame, int, error) {
 	if v != V0 {
 		return Frame{}, 0, fmt.Errorf("%w %d: the connection began with version 0", ErrVersion, v)
 	}
-	flags := header[3]
+	flags := header[flagsOffset0]
 	if unknown := flags &^ flagsKnown; unknown != 0 {
 		return Frame{}, 0, fmt.Errorf("%w 0 with the unknown flags %#02x", ErrVersion, unknown)
 	}
@@ -50,10 +58,10 @@ func Header0(header []byte) (Frame, int, error) {
 		Version:     V0,
 		MessageType: messageType0(flags),
 		Codec:       codecHessian,
-		IDHigh:      int32(binary.BigEndian.Uint32(header[6:])),
-		ID:          int32(binary.BigEndian.Uint32(header[10:])),
+		IDHigh:      int32(binary.BigEndian.Uint32(header[idHighOffset0:])),
+		ID:          int32(binary.BigEndian.Uint32(header[idLowOffset0:])),
 	}
-	number := int16(binary.BigEndian.Uint16(header[4:]))
+	number := int16(binary.BigEndian.Uint16(header[typeOrLengthOffset0:]))
 	switch {
 	case flags&flagHeartbeat != 0:
 		f.Codec = codecSeata
@@ -145,13 +153,13 @@ func appendHeader0(dst []byte, f *Frame) ([]byte, error) {
 
 // seal0 implements Seal for version 0, whose header has a length only with the hessian codec.
 func seal0(b []byte) error {
-	if b[3]&(flagSeataCodec|flagHeartbeat) != 0 {
+	if b[flagsOffset0]&(flagSeataCodec|flagHeartbeat) != 0 {
 		return nil
 	}
 	n := len(b) - HeaderLen0
 	if n > math.MaxInt16 {
 		return fmt.Errorf("%w: a body of %d bytes, at most %d are allowed in version 0", ErrTooLarge, n, math.MaxInt16)
 	}
-	binary.BigEndian.PutUint16(b[4:], uint16(n))
+	binary.BigEndian.PutUint16(b[typeOrLengthOffset0:], uint16(n))
 	return nil
 }

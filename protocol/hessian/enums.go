@@ -37,7 +37,13 @@ func enumOf(value any) (enum, bool) {
 }
 
 func enumFor[T ~int8 | ~uint8](v *T, class string, highest int, nameOf func(int) string) enum {
-	return enum{class, nameOf, highest, func() int { return int(*v) }, func(n int) { *v = T(n) }}
+	return enum{
+		class:   class,
+		nameOf:  nameOf,
+		highest: highest,
+		get:     func() int { return int(*v) },
+		set:     func(n int) { *v = T(n) },
+	}
 }
 
 // valueOf returns the value that has the given Java name, or -1.

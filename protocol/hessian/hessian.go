@@ -27,7 +27,8 @@ func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 // error is a *codec.Error that wraps ErrTruncated, ErrUnknownType, ErrNested, ErrTooLong or ErrInvalid.
 func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	r := reader{b: body}
-	if bytes.Contains(body[:min(len(body), namesWithin)], []byte(codec.IO.String()+".core.")) {
+	start := body[:min(len(body), namesWithin)]
+	if bytes.Contains(start, []byte(codec.IO.String()+".core.")) {
 		r.names = codec.IO
 	}
 	m := r.message()

@@ -70,11 +70,11 @@ func envelope(m protocol.Message) []field {
 	case *protocol.UnregisterRMResult:
 		return identified(&m.Result, &m.Identified, &m.Version)
 	case *protocol.Merged:
-		return []field{{"msgs", messageList{&m.Messages, false}}, {"msgIds", &m.IDs}, {"ctx", nil}}
+		return []field{{"msgs", messageList{messages: &m.Messages}}, {"msgIds", &m.IDs}, {"ctx", nil}}
 	case *protocol.MergedResult:
-		return []field{{"msgs", messageList{&m.Messages, true}}, {"ctx", nil}}
+		return []field{{"msgs", messageList{messages: &m.Messages, array: true}}, {"ctx", nil}}
 	case *protocol.BatchResult:
-		return []field{{"resultMessages", messageList{&m.Messages, false}}, {"msgIds", &m.IDs}, {"ctx", nil}}
+		return []field{{"resultMessages", messageList{messages: &m.Messages}}, {"msgIds", &m.IDs}, {"ctx", nil}}
 	}
 	return nil
 }

@@ -111,7 +111,9 @@ func (r *reader) message() protocol.Message {
 		case name == "resultCode" && r.peek() == tagNull:
 			r.next()
 		default:
-			codeGiven = codeGiven || name == "resultCode"
+			if name == "resultCode" {
+				codeGiven = true
+			}
 			r.value(f)
 		}
 	}
@@ -159,7 +161,8 @@ func notNil(messages []protocol.Message) []protocol.Message {
 // checkIDs fails unless a merged message has one request id for each message. If optional is true, it may also have no
 // ids at all.
 func (r *reader) checkIDs(ids, messages int, optional bool) {
-	if ids != messages && (ids != 0 || !optional) {
+	omitted := optional && ids == 0
+	if ids != messages && !omitted {
 		r.fail(codec.ErrInvalid, "%d ids for %d messages", ids, messages)
 	}
 }
@@ -191,36 +194,62 @@ func (r *reader) object() (definition, bool) {
 			continue
 		case tag == tagObject:
 			index = r.int(r.next())
-		case tag >= shortObject && tag < shortTyped:
+		case isShortObject(tag):
 			index = int32(tag - shortObject)
 		default:
 			r.fail(codec.ErrInvalid, "tag %#x where an object belongs", tag)
 		}
-		if r.err == nil && (index < 0 || int(index) >= len(r.classes)) {
-			r.fail(codec.ErrInvalid, "class %d of %d", index, len(r.classes))
-		}
 		if r.err != nil {
+			return definition{}, false
+		}
+		if index < 0 || int(index) >= len(r.classes) {
+			r.fail(codec.ErrInvalid, "class %d of %d", index, len(r.classes))
 			return definition{}, false
 		}
 		return r.classes[index], true
 	}
 }
 
+// isShortObject reports whether tag starts an object and also contains the index of its class.
+func isShortObject(tag byte) bool { return tag >= shortObject && tag < shortTyped }
+
+// isShortTypedList reports whether tag starts a typed list and also contains its length.
+func isShortTypedList(tag byte) bool { return tag >= shortTyped && tag <= shortTyped+maxShortList }
+
+// isShortUntypedList reports whether tag starts an untyped list and also contains its length.
+func isShortUntypedList(tag byte) bool {
+	return tag >= shortUntyped && tag <= shortUntyped+maxShortList
+}
+
 // define reads a class definition. It fails unless the class belongs to the protocol.
 func (r *reader) define() {
 	d := definition{class: r.text(r.next())}
-	if r.err == nil && !r.known(d.class) {
+	if r.err != nil {
+		return
+	}
+	if !r.known(d.class) {
 		r.unknownClass(d.class)
+		return
 	}
-	n := r.int(r.next())
-	if r.err == nil && (n < 1 || n > maxFields) {
-		r.fail(codec.ErrTooLong, "a class of %d fields, from 1 to %d are allowed", n, maxFields)
+
+	fieldCount := r.int(r.next())
+	if r.err != nil {
+		return
 	}
-	for i := int32(0); i < n && r.err == nil; i++ {
+	if fieldCount < 1 || fieldCount > maxFields {
+		r.fail(codec.ErrTooLong, "a class of %d fields, from 1 to %d are allowed", fieldCount, maxFields)
+		return
+	}
+	for range fieldCount {
 		d.fields = append(d.fields, r.text(r.next()))
+		if r.err != nil {
+			return
+		}
 	}
-	if r.err == nil && len(r.classes) == maxFields {
+
+	if len(r.classes) == maxFields {
 		r.fail(codec.ErrTooLong, "more than %d classes", maxFields)
+		return
 	}
 	r.classes = append(r.classes, d)
 }
@@ -249,7 +278,10 @@ func (r *reader) value(f field) {
 		return
 	}
 	tag := r.next()
-	if r.err != nil || tag == tagNull {
+	if r.err != nil {
+		return
+	}
+	if tag == tagNull {
 		return
 	}
 	switch v := f.value.(type) {
@@ -281,7 +313,8 @@ func (r *reader) value(f field) {
 // protocol.StatusNone.
 func (r *reader) enum(name string, e enum) {
 	var d definition
-	switch tag := r.peek(); {
+	tag := r.peek()
+	switch {
 	case r.err != nil:
 		return
 	case tag == tagNull:
@@ -319,7 +352,9 @@ func (r *reader) enumObject() definition {
 		r.fail(codec.ErrInvalid, "no value of an enumeration")
 		return definition{}
 	}
-	if newMessage(d.class, r.names) != nil || len(d.fields) != 1 || d.fields[0] != "name" {
+	isMessage := newMessage(d.class, r.names) != nil
+	hasOnlyName := len(d.fields) == 1 && d.fields[0] == "name"
+	if isMessage || !hasOnlyName {
 		r.fail(codec.ErrInvalid, "class %.120q is no enumeration", d.class)
 		return definition{}
 	}
@@ -341,10 +376,11 @@ func (r *reader) addRef(d definition) {
 // occurs twice in a valid body.
 func (r *reader) ref() definition {
 	n := r.int(r.next())
-	if r.err == nil && (n < 0 || int(n) >= len(r.refs) || r.refs[n].class == "") {
-		r.fail(codec.ErrInvalid, "a reference to %d, where no value of an enumeration was", n)
-	}
 	if r.err != nil {
+		return definition{}
+	}
+	if n < 0 || int(n) >= len(r.refs) || r.refs[n].class == "" {
+		r.fail(codec.ErrInvalid, "a reference to %d, where no value of an enumeration was", n)
 		return definition{}
 	}
 	return r.refs[n]
@@ -355,11 +391,11 @@ func (r *reader) ref() definition {
 func (r *reader) list(tag byte) int {
 	var n int32
 	switch {
-	case tag >= shortUntyped && tag <= shortUntyped+7:
+	case isShortUntypedList(tag):
 		n = int32(tag - shortUntyped)
 	case tag == tagUntyped:
 		n = r.int(r.next())
-	case tag >= shortTyped && tag <= shortTyped+7:
+	case isShortTypedList(tag):
 		r.listType()
 		n = int32(tag - shortTyped)
 	case tag == tagTyped:
@@ -368,10 +404,12 @@ func (r *reader) list(tag byte) int {
 	default:
 		r.fail(codec.ErrInvalid, "tag %#x where a list belongs", tag)
 	}
-	if r.err == nil && (n < 0 || n > MaxMerged || int(n) > len(r.b)-r.pos) {
-		r.fail(codec.ErrTooLong, "%d elements announced in %d bytes, at most %d are allowed", n, len(r.b)-r.pos, MaxMerged)
-	}
 	if r.err != nil {
+		return 0
+	}
+	remaining := len(r.b) - r.pos
+	if n < 0 || n > MaxMerged || int(n) > remaining {
+		r.fail(codec.ErrTooLong, "%d elements announced in %d bytes, at most %d are allowed", n, remaining, MaxMerged)
 		return 0
 	}
 	r.addRef(definition{})
@@ -390,7 +428,8 @@ func (r *reader) listType() {
 		return
 	}
 	class := r.text(r.next())
-	if r.err == nil && !strings.HasPrefix(class, "java.util.") && !strings.HasPrefix(class, "["+classPrefix(r.names)) {
+	allowed := strings.HasPrefix(class, "java.util.") || strings.HasPrefix(class, "["+classPrefix(r.names))
+	if r.err == nil && !allowed {
 		r.unknownClass(class)
 	}
 	r.types = append(r.types, class)
@@ -416,10 +455,11 @@ func (r *reader) messages(tag byte) []protocol.Message {
 	var all []protocol.Message
 	for range r.list(tag) {
 		m := r.message()
-		if r.err == nil && m == nil {
-			r.fail(codec.ErrInvalid, "a null among the merged messages")
-		}
 		if r.err != nil {
+			return nil
+		}
+		if m == nil {
+			r.fail(codec.ErrInvalid, "a null among the merged messages")
 			return nil
 		}
 		all = append(all, m)
@@ -447,9 +487,9 @@ func (r *reader) skip(depth int) {
 		r.long(r.next())
 	case isText(tag):
 		r.text(r.next())
-	case tag == tagClass, tag == tagObject, tag >= shortObject && tag < shortTyped:
+	case tag == tagClass, tag == tagObject, isShortObject(tag):
 		r.enumObject()
-	case tag == tagTyped, tag == tagUntyped, tag >= shortTyped && tag <= shortUntyped+7:
+	case tag == tagTyped, tag == tagUntyped, isShortTypedList(tag), isShortUntypedList(tag):
 		for range r.list(r.next()) {
 			r.skip(depth + 1)
 			if r.err != nil {
@@ -490,7 +530,8 @@ func (r *reader) int(tag byte) int32 {
 
 // isLong reports whether tag starts a 64-bit integer in any of the encodings that readLong accepts.
 func isLong(tag byte) bool {
-	return tag == tagLong || tag == tagLongOfInt || tag >= 0x38 && tag <= 0x3f || tag >= 0xd8
+	isCompact := tag >= 0xd8 || (tag >= 0x38 && tag <= 0x3f)
+	return isCompact || tag == tagLong || tag == tagLongOfInt
 }
 
 // readLong reads a 64-bit integer. Its compact encodings work as in readInt, but use other tags.
@@ -521,8 +562,12 @@ func (r *reader) long(tag byte) int64 {
 }
 
 func isText(tag byte) bool {
-	return tag <= maxShortString || tag >= 0x30 && tag <= 0x33 || tag == tagString || tag == tagChunk
+	return tag <= maxShortString || isMidString(tag) || tag == tagString || tag == tagChunk
 }
+
+// isMidString reports whether tag starts a string with a two-byte header. The tag holds the length's two highest
+// bits.
+func isMidString(tag byte) bool { return tag >= midString && tag <= midString+(maxMidString>>8) }
 
 // text reads a string. A long string is split into chunks, which are followed by a final part. A short string has only
 // the final part.
@@ -531,8 +576,9 @@ func (r *reader) text(tag byte) string {
 		return r.part(tag)
 	}
 	var b strings.Builder
-	for ; tag == tagChunk && r.err == nil; tag = r.next() {
+	for tag == tagChunk { // an error ends the loop, because nextTag then returns tagNull
 		b.WriteString(r.part(tag))
+		tag = r.next()
 	}
 	b.WriteString(r.part(tag))
 	return b.String()
@@ -545,9 +591,9 @@ func (r *reader) part(tag byte) string {
 	case r.err != nil:
 	case tag <= maxShortString:
 		n = int(tag)
-	case tag >= 0x30 && tag <= 0x33:
+	case isMidString(tag):
 		if p := r.take(1); p != nil {
-			n = int(tag-0x30)<<8 | int(p[0])
+			n = int(tag-midString)<<8 | int(p[0])
 		}
 	case tag == tagString || tag == tagChunk:
 		if p := r.take(2); p != nil {
@@ -556,10 +602,11 @@ func (r *reader) part(tag byte) string {
 	default:
 		r.fail(codec.ErrInvalid, "tag %#x where a text belongs", tag)
 	}
-	if r.err == nil && n > len(r.b)-r.pos {
-		r.fail(codec.ErrTruncated, "a text of %d characters, %d bytes remain", n, len(r.b)-r.pos)
-	}
 	if r.err != nil {
+		return ""
+	}
+	if n > len(r.b)-r.pos {
+		r.fail(codec.ErrTruncated, "a text of %d characters, %d bytes remain", n, len(r.b)-r.pos)
 		return ""
 	}
 	if isASCII(r.b[r.pos : r.pos+n]) {
@@ -581,18 +628,25 @@ func isASCII(b []byte) bool {
 
 // units reads n UTF-16 code units, each encoded separately in UTF-8, and writes the characters to b.
 func (r *reader) units(b *strings.Builder, n int) {
-	for n > 0 && r.err == nil {
+	for n > 0 {
 		c := r.unit()
 		n--
-		if utf16.IsSurrogate(c) && r.err == nil {
+		if r.err != nil {
+			return
+		}
+		if utf16.IsSurrogate(c) { // the next code unit must be the other half of the pair
 			if n == 0 {
 				r.fail(codec.ErrInvalid, "half a character")
 				return
 			}
 			c = utf16.DecodeRune(c, r.unit())
 			n--
-			if c == utf8.RuneError && r.err == nil {
+			if r.err != nil {
+				return
+			}
+			if c == utf8.RuneError {
 				r.fail(codec.ErrInvalid, "half a character")
+				return
 			}
 		}
 		b.WriteRune(c)

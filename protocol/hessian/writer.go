@@ -3,6 +3,7 @@ package hessian
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -31,10 +32,13 @@ const (
 	shortObject  = 0x60 // plus a class index from 0 to 15
 	shortTyped   = 0x70 // plus a list length from 0 to 7
 	shortUntyped = 0x78 // plus a list length from 0 to 7
+	midString    = 0x30 // plus the two highest bits of a string's length
 
-	maxShortString = 0x1f  // the longest string whose tag is its length
-	maxMidString   = 0x3ff // the longest string with a two-byte header (tags 0x30 to 0x33)
-	maxChunk       = 0x8000
+	maxShortClassIndex = 15     // the highest class index that fits into a tag
+	maxShortList       = 7      // the longest list whose length fits into its tag
+	maxShortString     = 0x1f   // the longest string whose tag is its length
+	maxMidString       = 0x3ff  // the longest string with a two-byte header (tags 0x30 to 0x33)
+	maxChunk           = 0x8000 // the longest chunk of a string, in UTF-16 code units
 )
 
 // writer appends Hessian values to b. It records the first error in err.
@@ -87,15 +91,17 @@ func (w *writer) message(m protocol.Message) {
 
 // checkIDs fails unless a merged message has one request id for each message.
 func (w *writer) checkIDs(m protocol.Message) {
-	ids, messages := 0, 0
+	var ids, messages int
 	switch m := m.(type) {
 	case *protocol.Merged:
-		ids, messages = len(m.IDs), len(m.Messages)
+		ids = len(m.IDs)
+		messages = len(m.Messages)
 		if ids == 0 {
 			return // clients before 1.5.0 send no ids
 		}
 	case *protocol.BatchResult:
-		ids, messages = len(m.IDs), len(m.Messages)
+		ids = len(m.IDs)
+		messages = len(m.Messages)
 	}
 	if ids != messages {
 		w.fail(codec.ErrInvalid, "%d ids for %d messages", ids, messages)
@@ -104,12 +110,7 @@ func (w *writer) checkIDs(m protocol.Message) {
 
 // object writes the start of an object. On the first use of a class, it writes the class definition first.
 func (w *writer) object(class string, fields []field) {
-	index := -1
-	for i, c := range w.classes {
-		if c == class {
-			index = i
-		}
-	}
+	index := slices.Index(w.classes, class)
 	if index < 0 {
 		index = len(w.classes)
 		w.classes = append(w.classes, class)
@@ -120,7 +121,7 @@ func (w *writer) object(class string, fields []field) {
 			w.text(f.name)
 		}
 	}
-	if index < 16 {
+	if index <= maxShortClassIndex {
 		w.b = append(w.b, shortObject+byte(index))
 		return
 	}
@@ -182,25 +183,26 @@ func (w *writer) stringField(name, s string) {
 func (w *writer) text(s string) {
 	units := utf16Len(s)
 	for units > maxChunk {
-		n, end := 0, 0
+		chunkUnits := 0
+		chunkBytes := 0
 		for i, r := range s {
 			size := utf16.RuneLen(r)
-			if n+size > maxChunk {
-				end = i
+			if chunkUnits+size > maxChunk {
+				chunkBytes = i
 				break
 			}
-			n += size
+			chunkUnits += size
 		}
-		w.b = append(w.b, tagChunk, byte(n>>8), byte(n))
-		w.units(s[:end])
-		s = s[end:]
-		units = units - n
+		w.b = append(w.b, tagChunk, byte(chunkUnits>>8), byte(chunkUnits))
+		w.units(s[:chunkBytes])
+		s = s[chunkBytes:]
+		units -= chunkUnits
 	}
 	switch {
 	case units <= maxShortString:
 		w.b = append(w.b, byte(units))
 	case units <= maxMidString:
-		w.b = append(w.b, 0x30+byte(units>>8), byte(units))
+		w.b = append(w.b, midString+byte(units>>8), byte(units))
 	default:
 		w.b = append(w.b, tagString, byte(units>>8), byte(units))
 	}
@@ -240,9 +242,9 @@ func (w *writer) int(v int32) {
 	case v >= -0x10 && v <= 0x2f:
 		w.b = append(w.b, byte(0x90+v))
 	case v >= -0x800 && v <= 0x7ff:
-		w.b = append(w.b, byte(0xc8+v>>8), byte(v))
+		w.b = append(w.b, byte(0xc8+(v>>8)), byte(v))
 	case v >= -0x40000 && v <= 0x3ffff:
-		w.b = append(w.b, byte(0xd4+v>>16), byte(v>>8), byte(v))
+		w.b = append(w.b, byte(0xd4+(v>>16)), byte(v>>8), byte(v))
 	default:
 		w.b = binary.BigEndian.AppendUint32(append(w.b, tagInt), uint32(v))
 	}
@@ -254,9 +256,9 @@ func (w *writer) long(v int64) {
 	case v >= -0x08 && v <= 0x0f:
 		w.b = append(w.b, byte(0xe0+v))
 	case v >= -0x800 && v <= 0x7ff:
-		w.b = append(w.b, byte(0xf8+v>>8), byte(v))
+		w.b = append(w.b, byte(0xf8+(v>>8)), byte(v))
 	case v >= -0x40000 && v <= 0x3ffff:
-		w.b = append(w.b, byte(0x3c+v>>16), byte(v>>8), byte(v))
+		w.b = append(w.b, byte(0x3c+(v>>16)), byte(v>>8), byte(v))
 	case v >= math.MinInt32 && v <= math.MaxInt32:
 		w.b = binary.BigEndian.AppendUint32(append(w.b, tagLongOfInt), uint32(v))
 	default:
@@ -284,7 +286,7 @@ func (w *writer) enum(name string, e enum) {
 			return
 		}
 	}
-	w.enums = append(w.enums, enumRef{e.class, v, w.refs})
+	w.enums = append(w.enums, enumRef{class: e.class, value: v, ref: w.refs})
 	w.refs++
 	w.object(class, []field{{"name", nil}})
 	w.text(e.nameOf(v))
@@ -292,7 +294,7 @@ func (w *writer) enum(name string, e enum) {
 
 func (w *writer) listHead(n int) {
 	w.refs++
-	if n <= 7 {
+	if n <= maxShortList {
 		w.b = append(w.b, shortUntyped+byte(n))
 		return
 	}
@@ -308,7 +310,8 @@ func (w *writer) ids(ids []int32) {
 }
 
 func (w *writer) list(l messageList) {
-	switch n := len(*l.messages); {
+	n := len(*l.messages)
+	switch {
 	case w.inMerged:
 		w.fail(codec.ErrNested, "at most one level is allowed")
 		return
@@ -334,7 +337,7 @@ func (w *writer) list(l messageList) {
 func (w *writer) arrayHead(n int) {
 	w.refs++
 	class := "[" + classPrefix(w.names) + "AbstractResultMessage"
-	if n <= 7 {
+	if n <= maxShortList {
 		w.b = append(w.b, shortTyped+byte(n))
 		w.text(class)
 		return

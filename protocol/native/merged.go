@@ -40,10 +40,14 @@ func (c *coder) appendMerged(messages []protocol.Message, ids *[]int32, rule idR
 		c.fail(ErrTooLong, "%d messages, at most %d fit", len(messages), MaxMerged)
 		return
 	}
-	if rule != idsNone && len(*ids) != len(messages) && (rule == idsRequired || len(*ids) != 0) {
-		c.fail(ErrInvalid, "%d ids for %d messages", len(*ids), len(messages))
-		return
+	if rule != idsNone {
+		omitted := rule == idsOptional && len(*ids) == 0
+		if len(*ids) != len(messages) && !omitted {
+			c.fail(ErrInvalid, "%d ids for %d messages", len(*ids), len(messages))
+			return
+		}
 	}
+
 	start := len(c.b)
 	c.b = append(c.b, 0, 0, 0, 0) // the length, which is filled in at the end
 	c.b = binary.BigEndian.AppendUint16(c.b, uint16(len(messages)))
@@ -99,7 +103,11 @@ func (c *coder) readMerged(messages *[]protocol.Message, ids *[]int32, rule idRu
 		list = append(list, m)
 	}
 	*messages = list
-	if rule == idsNone || rule == idsOptional && (count == 0 || c.remaining() == 0) {
+
+	if rule == idsNone {
+		return
+	}
+	if rule == idsOptional && (count == 0 || c.remaining() == 0) {
 		return
 	}
 	numbers := make([]int32, count)

@@ -81,9 +81,16 @@ func (c *coder) message(m protocol.Message, start, end int) {
 // refuses a field that occurs twice, because no peer sends that, and because Protobuf's rules for merging duplicates
 // depend on the field's type.
 func (c *coder) parse(s *scope, start, end int) {
-	for c.pos = start; c.pos < end && c.err == nil; {
+	c.pos = start
+	if c.err != nil {
+		return
+	}
+	for c.pos < end {
 		number, f := c.nextField(end)
-		if c.err != nil || number > maxField {
+		if c.err != nil {
+			return
+		}
+		if number > maxField {
 			continue
 		}
 		if s[number].present {
@@ -109,7 +116,8 @@ func (c *coder) nextField(end int) (protowire.Number, field) {
 	case protowire.BytesType:
 		var p []byte
 		p, n = protowire.ConsumeBytes(c.b[at:end])
-		f.start, f.end = at+n-len(p), at+n
+		f.end = at + n
+		f.start = f.end - len(p)
 	case protowire.Fixed32Type:
 		_, n = protowire.ConsumeFixed32(c.b[at:end])
 	case protowire.Fixed64Type:
@@ -239,7 +247,10 @@ func (c *coder) str(number protowire.Number, s *string) {
 		return
 	}
 	f := c.take(number, protowire.BytesType)
-	if f.start == f.end || c.err != nil {
+	if c.err != nil {
+		return
+	}
+	if f.start == f.end { // the string is absent or empty
 		return
 	}
 	if !utf8.Valid(c.b[f.start:f.end]) {

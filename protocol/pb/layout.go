@@ -1,6 +1,7 @@
 package pb
 
 import (
+	"bytes"
 	"math"
 	"strings"
 
@@ -232,11 +233,11 @@ type list struct {
 func listOf(m protocol.Message) (list, bool) {
 	switch m := m.(type) {
 	case *protocol.Merged:
-		return list{&m.Messages, &m.IDs, true}, true
+		return list{messages: &m.Messages, ids: &m.IDs, idsOptional: true}, true
 	case *protocol.MergedResult:
-		return list{&m.Messages, nil, true}, true
+		return list{messages: &m.Messages, idsOptional: true}, true
 	case *protocol.BatchResult:
-		return list{&m.Messages, &m.IDs, false}, true
+		return list{messages: &m.Messages, ids: &m.IDs}, true
 	}
 	return list{}, false
 }
@@ -252,10 +253,13 @@ const (
 
 // checkIDs fails unless l has one request id for each message, or is allowed to have none.
 func (c *coder) checkIDs(l list) {
-	if l.ids == nil || len(*l.ids) == len(*l.messages) || l.idsOptional && len(*l.ids) == 0 {
+	if l.ids == nil {
 		return
 	}
-	c.fail(codec.ErrInvalid, "%d ids for %d messages", len(*l.ids), len(*l.messages))
+	omitted := l.idsOptional && len(*l.ids) == 0
+	if len(*l.ids) != len(*l.messages) && !omitted {
+		c.fail(codec.ErrInvalid, "%d ids for %d messages", len(*l.ids), len(*l.messages))
+	}
 }
 
 func (c *coder) appendList(code protocol.TypeCode, l list) {
@@ -300,7 +304,9 @@ func (c *coder) appendAny(m protocol.Message) {
 // named appends the fields of a google.protobuf.Any that wraps m: the type URL and the encoded message.
 func (c *coder) named(m protocol.Message, name string) {
 	url := c.open(anyURL)
-	c.b = append(append(append(c.b, anyHost...), prefixOf(c.names)...), name...)
+	c.b = append(c.b, anyHost...)
+	c.b = append(c.b, prefixOf(c.names)...)
+	c.b = append(c.b, name...)
 	c.close(url)
 	value := c.open(anyValue)
 	c.message(m, 0, 0)
@@ -315,7 +321,11 @@ func (c *coder) readList(l list, start, end int) {
 	}
 	c.inMerged = true
 	*l.messages = []protocol.Message{}
-	for c.pos = start; c.pos < end && c.err == nil; {
+	c.pos = start
+	if c.err != nil {
+		return
+	}
+	for c.pos < end {
 		number, f := c.nextField(end)
 		after := c.pos
 		switch {
@@ -326,11 +336,12 @@ func (c *coder) readList(l list, start, end int) {
 		case number == listIDs && l.ids != nil:
 			c.readIDs(l.ids, f)
 		}
-		c.pos = max(c.pos, after)
+		c.pos = max(c.pos, after) // reading the field's contents may have moved c.pos back
+		if c.err != nil {
+			return
+		}
 	}
-	if c.err == nil {
-		c.checkIDs(l)
-	}
+	c.checkIDs(l)
 }
 
 // readAny decodes the message that the google.protobuf.Any in f wraps.
@@ -342,29 +353,22 @@ func (c *coder) readAny(f field) protocol.Message {
 	}
 	c.pos = f.start
 	url := a[anyURL]
-	if url.wire != protowire.BytesType || a[anyValue].present && a[anyValue].wire != protowire.BytesType {
+	value := a[anyValue]
+	valueHasWrongType := value.present && value.wire != protowire.BytesType
+	if url.wire != protowire.BytesType || valueHasWrongType {
 		c.fail(codec.ErrInvalid, "a message without a name")
 		return nil
 	}
 	// Like Java, use only the part of the type URL after the last slash.
 	name := c.b[url.start:url.end]
-	m, names := newMessage(name[lastSlash(name)+1:])
+	m, names := newMessage(name[bytes.LastIndexByte(name, '/')+1:])
 	if m == nil {
 		c.unknownName(name)
 		return nil
 	}
 	c.names = names
-	c.message(m, a[anyValue].start, a[anyValue].end)
+	c.message(m, value.start, value.end)
 	return m
-}
-
-func lastSlash(name []byte) int {
-	for i := len(name) - 1; i >= 0; i-- {
-		if name[i] == '/' {
-			return i
-		}
-	}
-	return -1
 }
 
 // readIDs reads request ids. All peers send them packed, but the unpacked encoding is accepted too.

@@ -46,7 +46,8 @@ func (c *coder) typed(m protocol.Message) {
 	}
 	prefix := prefixOf(c.names)
 	c.b = binary.BigEndian.AppendUint32(c.b, uint32(len(prefix)+len(name)))
-	c.b = append(append(c.b, prefix...), name...)
+	c.b = append(c.b, prefix...)
+	c.b = append(c.b, name...)
 	c.message(m, 0, 0)
 }
 

@@ -18,8 +18,11 @@ func (c *coder) exception(number protowire.Number, v *protocol.ExceptionCode) {
 		n = exceptionNumber(*v)
 	}
 	c.int32(number, &n)
+	if c.encoding {
+		return
+	}
 	switch {
-	case c.encoding || n == 0:
+	case n == 0: // the code is Unknown, the zero value
 	case n > 0 && n <= lastException:
 		*v = protocol.ExceptionCode(n + 1)
 	default:

@@ -58,7 +58,9 @@ func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]str
 // goroutine if the request cannot be queued.
 func (c *Conn) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	p := c.calls.Get().(*call)
-	p.done, p.timeout, p.deadline = done, timeout, time.Now().Add(timeout)
+	p.done = done
+	p.timeout = timeout
+	p.deadline = time.Now().Add(timeout)
 	if _, err := c.begin(p, m, nil); err != nil {
 		c.recycle(p)
 		done(nil, err)
@@ -69,7 +71,9 @@ func (c *Conn) Go(m protocol.Message, timeout time.Duration, done func(protocol.
 // is not modified.
 func (c *Conn) Ask(m protocol.Message, head map[string]string, timeout time.Duration, respond func(Response, error)) {
 	p := c.calls.Get().(*call)
-	p.respond, p.timeout, p.deadline = respond, timeout, time.Now().Add(timeout)
+	p.respond = respond
+	p.timeout = timeout
+	p.deadline = time.Now().Add(timeout)
 	if _, err := c.begin(p, m, head); err != nil {
 		c.recycle(p)
 		respond(Response{}, err)
@@ -140,7 +144,10 @@ func (c *Conn) Resolve(id int32, r Response) bool {
 
 // deliver completes p with a response or an error. The caller must have removed p from c.pending.
 func (c *Conn) deliver(p *call, r Response, err error) {
-	switch done, respond := p.done, p.respond; {
+	// Copy the callbacks first, because recycle clears p.
+	done := p.done
+	respond := p.respond
+	switch {
 	case done != nil:
 		c.recycle(p)
 		done(r.Message, err)
@@ -179,7 +186,8 @@ func (c *Conn) failOverdue(now time.Time) (others bool) {
 	var overdue []*call
 	c.mu.Lock()
 	for id, p := range c.pending {
-		if (p.done != nil || p.respond != nil) && now.After(p.deadline) {
+		isAsync := p.done != nil || p.respond != nil
+		if isAsync && now.After(p.deadline) {
 			overdue = append(overdue, p)
 			delete(c.pending, id)
 		}

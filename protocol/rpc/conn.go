@@ -157,19 +157,19 @@ func (c *Conn) Close(cause error) {
 		err = fmt.Errorf("%w: %w", ErrClosed, cause)
 	}
 	c.mu.Lock()
-	first := c.err == nil
-	if first {
-		c.err = err
+	if c.err != nil { // already closed
+		c.mu.Unlock()
+		return
 	}
+	c.err = err
 	c.mu.Unlock()
-	if first {
-		close(c.done)
-		// The connection is being discarded, so an error from closing it is of no use.
-		if t, ok := c.nc.(causeCloser); ok {
-			_ = t.CloseCause(cause)
-		} else {
-			_ = c.nc.Close()
-		}
+
+	close(c.done)
+	// The connection is being discarded, so an error from closing it is of no use.
+	if t, ok := c.nc.(causeCloser); ok {
+		_ = t.CloseCause(cause)
+	} else {
+		_ = c.nc.Close()
 	}
 }
 

@@ -10,6 +10,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
+// The offsets of the header fields to which a FrameError can point. Package frame documents the layout.
+const (
+	versionOffset     = 2
+	frameLenOffset    = 3
+	messageTypeOffset = 9
+	codecOffset       = 10
+	compressorOffset  = 11
+)
+
 // Header holds all the information in a frame other than its message.
 type Header struct {
 	Version     byte
@@ -45,7 +54,7 @@ type Inspector struct {
 
 // Cut returns the length of the first frame in b, or 0 if that frame is incomplete. An error is a *FrameError.
 func (i *Inspector) Cut(b []byte) (int, error) {
-	if len(b) >= frame.VersionLen && b[2] == frame.V0 {
+	if len(b) >= frame.VersionLen && b[versionOffset] == frame.V0 {
 		return cut0(b)
 	}
 	if len(b) < frame.HeaderLen {
@@ -59,10 +68,7 @@ func (i *Inspector) Cut(b []byte) (int, error) {
 	if err != nil {
 		return 0, &FrameError{headerOffset(err, len(b)), err}
 	}
-	if n > len(b) {
-		return 0, nil
-	}
-	return n, nil
+	return enough(n, len(b)), nil
 }
 
 // cut0 implements Cut for version 0.
@@ -73,14 +79,15 @@ func cut0(b []byte) (int, error) {
 	if len(b) < frame.HeaderLen0 {
 		return 0, nil
 	}
-	f, n, err := frame.Header0(b)
+	f, bodyLen, err := frame.Header0(b)
 	if err != nil {
 		return 0, &FrameError{headerOffset(err, len(b)), err}
 	}
-	n += frame.HeaderLen0
-	if n >= frame.HeaderLen0 {
-		return enough(n, len(b)), nil
+	if bodyLen != frame.Unmeasured {
+		return enough(frame.HeaderLen0+bodyLen, len(b)), nil
 	}
+
+	// The header has no length, so the end of the body must be found by decoding it.
 	n, whole, err := measure0(&f, b)
 	switch {
 	case err != nil:
@@ -119,7 +126,7 @@ func (i *Inspector) Decode(b []byte) (Header, protocol.Message, error) {
 		return h, new(protocol.Heartbeat), nil
 	}
 	if f.MessageType > frame.HeartbeatResponse {
-		return h, nil, &FrameError{9, fmt.Errorf("%w: %d", ErrMessageType, f.MessageType)}
+		return h, nil, &FrameError{messageTypeOffset, fmt.Errorf("%w: %d", ErrMessageType, f.MessageType)}
 	}
 	bodies := bodyReader{compressors: &i.compressors, limit: frame.MaxLen}
 	m, names, err := bodies.decode(&f)
@@ -174,9 +181,9 @@ func headerOffset(err error, n int) int {
 	at := 0
 	switch {
 	case errors.Is(err, frame.ErrVersion):
-		at = 2
+		at = versionOffset
 	case errors.Is(err, frame.ErrLength), errors.Is(err, frame.ErrTooLarge):
-		at = 3
+		at = frameLenOffset
 	case errors.Is(err, frame.ErrHead):
 		at = frame.HeaderLen
 	}
@@ -192,9 +199,9 @@ func bodyOffset(f *frame.Frame, n int, err error) int {
 	case errors.As(err, &at) && f.Compressor == compress.None:
 		return body + at.Offset
 	case errors.Is(err, compress.ErrUnsupported):
-		return 11
+		return compressorOffset
 	case errors.Is(err, ErrCodec):
-		return 10
+		return codecOffset
 	}
 	return body
 }

@@ -17,18 +17,23 @@ const readBuffer = 16 << 10
 
 // read runs the reader goroutine. After the connection is closed, it fails all pending calls before it exits.
 func (c *Conn) read() {
+	err := c.readFrames()
+	c.Close(err)
+	c.failPending()
+}
+
+// readFrames reads and dispatches frames until an error occurs, and returns that error.
+func (c *Conn) readFrames() error {
 	r := bufio.NewReaderSize(countingReader{c}, readBuffer)
-	next, err := c.detectVersion(r)
+	readNextFrame, err := c.detectVersion(r)
+	if err != nil {
+		return err
+	}
 	for {
-		if err == nil {
-			err = next(r)
-		}
-		if err != nil {
-			c.Close(err)
-			break
+		if err := readNextFrame(r); err != nil {
+			return err
 		}
 	}
-	c.failPending()
 }
 
 // countingReader reads from the connection, and adds the number of bytes to Conn.bytesRead, which the ticker uses to

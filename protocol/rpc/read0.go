@@ -28,25 +28,27 @@ func (c *Conn) readFrame0(r *bufio.Reader) error {
 	if n != frame.Unmeasured {
 		return c.dispatchNext(r, frame.HeaderLen0+n)
 	}
-	b, err := r.Peek(r.Buffered())
-	for err == nil {
-		n, enough, failed := measure0(&f, b)
-		switch {
-		case failed != nil:
-			return &BodyError{Type: protocol.TypeCode(f.TypeCode), Codec: f.Codec, RequestID: f.ID, Err: failed}
-		case n > c.o.MaxFrame:
-			return fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, n, c.o.MaxFrame)
-		case enough:
-			return c.dispatchNext(r, n)
-		case n > r.Size():
-			return c.readLarge0(r, &f, n)
+	for {
+		buffered, err := r.Peek(r.Buffered())
+		if err != nil {
+			return unexpected(err)
 		}
-		_, err = r.Peek(n)
-		if err == nil {
-			b, err = r.Peek(r.Buffered())
+		frameLen, complete, err := measure0(&f, buffered)
+		switch {
+		case err != nil:
+			return &BodyError{Type: protocol.TypeCode(f.TypeCode), Codec: f.Codec, RequestID: f.ID, Err: err}
+		case frameLen > c.o.MaxFrame:
+			return fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, frameLen, c.o.MaxFrame)
+		case complete:
+			return c.dispatchNext(r, frameLen)
+		case frameLen > r.Size():
+			return c.readLarge0(r, &f, frameLen)
+		}
+		// So far, frameLen is only a lower bound. Wait until that many bytes have arrived, and try again.
+		if _, err := r.Peek(frameLen); err != nil {
+			return unexpected(err)
 		}
 	}
-	return unexpected(err)
 }
 
 // measure0 determines the length of the version 0 frame at the start of b. If b holds the whole frame, complete is true

@@ -31,26 +31,33 @@ func (c *Conn) tick() {
 			return
 		case now := <-t.C:
 			waiting := c.failOverdue(now)
+
 			silent := read.elapsed(&c.bytesRead, now)
+			heard := silent == 0 // bytes have arrived since the previous tick
 			unheard += tickEvery
-			if silent == 0 {
+			if heard {
 				unheard = 0
 			}
 			owing += tickEvery
-			if silent == 0 || !waiting {
+			if heard || !waiting {
 				owing = 0
 			}
-			c.checkLiveness(silent == 0, owing)
+			c.checkLiveness(heard, owing)
 			c.unheard.Store(int64(unheard))
-			if limit := cmp.Or(time.Duration(c.readIdle.Load()), c.o.ReadIdle); limit > 0 && unheard >= limit {
+
+			limit := cmp.Or(time.Duration(c.readIdle.Load()), c.o.ReadIdle)
+			if limit > 0 && unheard >= limit {
 				c.Close(fmt.Errorf("%w: %v, the limit is %v", ErrIdle, silent.Round(time.Millisecond), limit))
 				return
 			}
+
 			// Send a heartbeat also if this side is writing but receives nothing. Otherwise responses that take longer
 			// than ReadIdle would make the connection look dead.
 			quiet := max(written.elapsed(&c.bytesWritten, now), silent)
-			if c.o.WriteIdle > 0 && min(quiet, now.Sub(pinged)) >= c.o.WriteIdle ||
-				c.o.AnswerIdle > 0 && min(owing, now.Sub(pinged)) >= c.o.AnswerIdle/livenessProbes {
+			sincePing := now.Sub(pinged)
+			heartbeatDue := c.o.WriteIdle > 0 && min(quiet, sincePing) >= c.o.WriteIdle
+			probeDue := c.o.AnswerIdle > 0 && min(owing, sincePing) >= c.o.AnswerIdle/livenessProbes
+			if heartbeatDue || probeDue {
 				c.ping()
 				pinged = now
 			}
@@ -72,7 +79,8 @@ type silence struct {
 // checkLiveness updates the state that Silent reports. heard is true if anything was received since the last tick.
 // unanswered is how long calls have been pending without anything being received.
 func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
-	switch s := c.silence.Load(); {
+	s := c.silence.Load()
+	switch {
 	case s.now && heard:
 		c.silence.Store(&silence{begun: make(chan struct{})})
 	case !s.now && c.o.AnswerIdle > 0 && owing >= c.o.AnswerIdle:
@@ -92,7 +100,10 @@ func (c *Conn) Unheard() time.Duration { return time.Duration(c.unheard.Load()) 
 
 // LimitReadIdle lowers Options.ReadIdle to d, or sets it if there is none.
 func (c *Conn) LimitReadIdle(d time.Duration) {
-	c.readIdle.Store(int64(min(d, cmp.Or(c.o.ReadIdle, d))))
+	if c.o.ReadIdle != 0 {
+		d = min(d, c.o.ReadIdle)
+	}
+	c.readIdle.Store(int64(d))
 }
 
 // idle tracks how long a byte counter has been unchanged. The ticker samples the counter, so the clock need not be read
@@ -116,7 +127,8 @@ func (i *idle) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
 func (c *Conn) ping() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_ = c.enqueue(&frame.Frame{MessageType: frame.HeartbeatRequest, Codec: c.own.Load().codec, ID: c.nextID()}, nil, 0)
+	request := frame.Frame{MessageType: frame.HeartbeatRequest, Codec: c.own.Load().codec, ID: c.nextID()}
+	_ = c.enqueue(&request, nil, 0)
 }
 
 // pong responds to the heartbeat f. If the queue is full, the response is dropped.

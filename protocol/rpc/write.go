@@ -38,7 +38,8 @@ func (q *queue) end() uint64 { return q.taken + uint64(len(q.buf)) }
 // take returns the queued bytes, and empties the queue.
 func (q *queue) take() []byte {
 	b := q.buf
-	q.buf, q.spare = q.spare[:0], nil
+	q.buf = q.spare[:0]
+	q.spare = nil
 	q.taken += uint64(len(b))
 	return b
 }
@@ -73,20 +74,13 @@ func (c *Conn) enqueue(f *frame.Frame, m protocol.Message, names codec.Names) er
 	if f.Version == frame.V0 && m != nil {
 		f.TypeCode = int16(m.TypeCode())
 	}
-	buf, err := frame.AppendHeader(c.queue.buf, f)
-	if err == nil {
-		buf = append(buf, f.Body...)
-		if m != nil {
-			buf, err = appendBody(buf, f, m, names)
-		}
-	}
-	if err == nil {
-		err = frame.Seal(buf[start:])
-	}
+	buf, err := appendFrame(c.queue.buf, f, m, names)
 	if err != nil {
 		return err
 	}
-	waiting := c.queue.taken - c.queue.flushed + uint64(len(buf))
+
+	beingWritten := c.queue.taken - c.queue.flushed
+	waiting := beingWritten + uint64(len(buf))
 	if waiting > uint64(c.o.QueueBytes) {
 		return fmt.Errorf("%w: %d, at most %d are allowed", ErrOverloaded, waiting, c.o.QueueBytes)
 	}
@@ -98,6 +92,25 @@ func (c *Conn) enqueue(f *frame.Frame, m protocol.Message, names codec.Names) er
 		}
 	}
 	return nil
+}
+
+// appendFrame appends a complete frame to dst: the header of f, f.Body, and the encoding of m if m is not nil.
+func appendFrame(dst []byte, f *frame.Frame, m protocol.Message, names codec.Names) ([]byte, error) {
+	buf, err := frame.AppendHeader(dst, f)
+	if err != nil {
+		return nil, err
+	}
+	buf = append(buf, f.Body...)
+	if m != nil {
+		buf, err = appendBody(buf, f, m, names)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if err := frame.Seal(buf[len(dst):]); err != nil {
+		return nil, err
+	}
+	return buf, nil
 }
 
 func appendBody(dst []byte, f *frame.Frame, m protocol.Message, names codec.Names) ([]byte, error) {
@@ -168,9 +181,13 @@ func (c *Conn) writeQueued() error {
 // last responses must not be lost. It returns ctx's error, or the connection's error if the connection is closed.
 func (c *Conn) Flush(ctx context.Context) error {
 	c.mu.Lock()
-	if c.err != nil || c.queue.end() == c.queue.flushed {
-		defer c.mu.Unlock()
-		return c.err
+	if err := c.err; err != nil {
+		c.mu.Unlock()
+		return err
+	}
+	if c.queue.end() == c.queue.flushed {
+		c.mu.Unlock()
+		return nil
 	}
 	w := waiter{position: c.queue.end(), written: make(chan struct{})}
 	c.queue.waiters = append(c.queue.waiters, w)

@@ -57,12 +57,13 @@ func fields(m protocol.Message) iter.Seq2[string, reflect.Value] {
 func walk(v reflect.Value, yield func(string, reflect.Value) bool) bool {
 	for i := range v.NumField() {
 		field := v.Type().Field(i)
-		switch {
-		case field.Anonymous:
+		if field.Anonymous {
 			if !walk(v.Field(i), yield) {
 				return false
 			}
-		case !yield(nameOf(field), v.Field(i)):
+			continue
+		}
+		if !yield(nameOf(field), v.Field(i)) {
 			return false
 		}
 	}
@@ -97,13 +98,14 @@ func setByName(v reflect.Value, name string) error {
 	for n := range math.MaxInt8 {
 		setNumber(probe, int64(n))
 		known := nameOfValue(probe)
-		if strings.EqualFold(known, name) && known != "" {
+		if known == "" {
+			continue
+		}
+		if strings.EqualFold(known, name) {
 			v.Set(probe)
 			return nil
 		}
-		if known != "" {
-			valid = append(valid, known)
-		}
+		valid = append(valid, known)
 	}
 	return fmt.Errorf("%q is none of %s, nor a number", name, strings.Join(valid, ", "))
 }

@@ -57,14 +57,23 @@ func (t *Translator) Decode(b []byte) (*Frame, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := json.Marshal(f)
-	if err == nil {
-		t.again, err = t.Encode(t.again[:0], text)
-	}
-	if err != nil || !bytes.Equal(t.again, b) {
+	if !t.reproduces(f, b) {
 		f.Raw = hex.EncodeToString(b)
 	}
 	return f, nil
+}
+
+// reproduces reports whether converting f to JSON and encoding that JSON gives exactly the original bytes.
+func (t *Translator) reproduces(f *Frame, original []byte) bool {
+	text, err := json.Marshal(f)
+	if err != nil {
+		return false
+	}
+	t.again, err = t.Encode(t.again[:0], text)
+	if err != nil {
+		return false
+	}
+	return bytes.Equal(t.again, original)
 }
 
 // frameOf builds a Frame from a decoded header and message. It leaves Raw empty.

@@ -129,11 +129,13 @@ func word(s string) string {
 		rest = fmt.Sprintf("…(%d bytes)", len(s))
 		s = clip.Bytes(s, longText)
 	}
-	plain := s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return unicode.IsSpace(r) || !unicode.IsPrint(r) || r == '"' || r == unicode.ReplacementChar
-	})
-	if !plain {
+	if s == "" || strings.ContainsFunc(s, needsQuoting) {
 		s = strconv.Quote(s)
 	}
 	return s + rest
+}
+
+// needsQuoting reports whether a string that contains r must be quoted to be readable as one word.
+func needsQuoting(r rune) bool {
+	return unicode.IsSpace(r) || !unicode.IsPrint(r) || r == '"' || r == unicode.ReplacementChar
 }

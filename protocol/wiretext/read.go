@@ -58,15 +58,9 @@ func parseObject(text []byte) (*object, error) {
 		return nil, err
 	}
 	o.header.MessageType = usualMessageType(kind)
-	header := reflect.ValueOf(&o.header).Elem()
-	for name, field := range map[string]string{
-		"version": "Version", "message_type": "MessageType", "codec": "Codec", "compressor": "Compressor", "request_id": "ID",
-	} {
-		if text, ok := given[name]; ok {
-			if err := readNumber(header.FieldByName(field), text); err != nil {
-				return nil, fmt.Errorf("%s: %w", name, err)
-			}
-		}
+
+	if err := readHeaderNumbers(&o.header, given); err != nil {
+		return nil, err
 	}
 	if text, ok := given["head_map"]; ok {
 		if err := parse(text, &o.header.Head); err != nil {
@@ -88,8 +82,34 @@ func parseObject(text []byte) (*object, error) {
 			return nil, fmt.Errorf("raw: %w", err)
 		}
 	}
+
+	// The members from "time" on describe where a frame was captured. They are accepted, but ignored.
 	return o, given.only("version", "message_type", "codec", "compressor", "request_id", "head_map", "type", "body", "raw",
 		"time", "connection", "direction", "from", "to", "line")
+}
+
+// readHeaderNumbers sets each numeric field of h for which the JSON object has a member.
+func readHeaderNumbers(h *rpc.Header, given members) error {
+	numbers := []struct {
+		member string
+		field  any // a pointer to a field of h
+	}{
+		{"version", &h.Version},
+		{"message_type", &h.MessageType},
+		{"codec", &h.Codec},
+		{"compressor", &h.Compressor},
+		{"request_id", &h.ID},
+	}
+	for _, number := range numbers {
+		text, ok := given[number.member]
+		if !ok {
+			continue
+		}
+		if err := readNumber(reflect.ValueOf(number.field).Elem(), text); err != nil {
+			return fmt.Errorf("%s: %w", number.member, err)
+		}
+	}
+	return nil
 }
 
 // only returns an error if the object has a member that is not listed in names.
@@ -175,11 +195,11 @@ func readNumber(v reflect.Value, text json.RawMessage) error {
 		return nil
 	}
 	n, err := strconv.ParseInt(word, 10, 64)
-	switch {
-	case errors.Is(err, strconv.ErrRange), err == nil && !setNumber(v, n):
+	if err != nil && !errors.Is(err, strconv.ErrRange) {
+		return setByName(v, word) // the text is not a number, so it must be a name
+	}
+	if err != nil || !setNumber(v, n) {
 		return fmt.Errorf("%s does not fit into %d bits", word, v.Type().Bits())
-	case err != nil:
-		return setByName(v, word)
 	}
 	return nil
 }
@@ -191,21 +211,34 @@ func readList(text json.RawMessage) ([]protocol.Message, error) {
 	}
 	list := make([]protocol.Message, len(given))
 	for i, item := range given {
-		kind, err := parseType(item)
-		if err == nil {
-			list[i], err = newMessage(kind)
-		}
-		if text, ok := item["body"]; ok && err == nil {
-			err = readBody(list[i], text)
-		}
-		if err == nil {
-			err = item.only("type", "body")
-		}
+		m, err := readListItem(item)
 		if err != nil {
 			return nil, fmt.Errorf("message %d: %w", i+1, err)
 		}
+		list[i] = m
 	}
 	return list, nil
+}
+
+// readListItem parses one message inside a merged message. Its JSON object has the members "type" and "body".
+func readListItem(item members) (protocol.Message, error) {
+	kind, err := parseType(item)
+	if err != nil {
+		return nil, err
+	}
+	m, err := newMessage(kind)
+	if err != nil {
+		return nil, err
+	}
+	if text, ok := item["body"]; ok {
+		if err := readBody(m, text); err != nil {
+			return nil, err
+		}
+	}
+	if err := item.only("type", "body"); err != nil {
+		return nil, err
+	}
+	return m, nil
 }
 
 // parse decodes text, which must be exactly one JSON value.

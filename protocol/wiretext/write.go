@@ -17,17 +17,17 @@ func (b Body) MarshalJSON() ([]byte, error) {
 }
 
 func writeBody(out *bytes.Buffer, m protocol.Message) error {
-	separator := byte('{')
+	out.WriteByte('{')
+	first := true
 	for name, v := range fields(m) {
-		out.WriteByte(separator)
-		separator = ','
+		if !first {
+			out.WriteByte(',')
+		}
+		first = false
 		fmt.Fprintf(out, "%q:", name)
 		if err := writeValue(out, v); err != nil {
 			return err
 		}
-	}
-	if separator == '{' {
-		out.WriteByte('{')
 	}
 	return out.WriteByte('}')
 }

@@ -51,7 +51,9 @@ var ErrMalformed = errors.New("malformed XID")
 // New returns the XID for the transaction with the given id, begun by the coordinator at address (host:port).
 func New(address string, id int64) string {
 	var buffer [MaxLen]byte
-	return string(strconv.AppendInt(append(append(buffer[:0], address...), ':'), id, 10))
+	text := append(buffer[:0], address...)
+	text = append(text, ':')
+	return string(strconv.AppendInt(text, id, 10))
 }
 
 // Parse splits an XID at its last colon into the coordinator's address and the
@@ -99,9 +101,13 @@ func ID(x string) (id int64) {
 // from Key because programs store their own values under Key, and those values would hide the transaction.
 const ContextKey = "github.com/qiao-tx/qiao/protocol/xid"
 
-// carried is the value stored under ContextKey. The XID and the branch type are stored together, so that joining
-// another transaction also resets the branch type. settles is the XID that was passed to Settling.
-type carried struct{ xid, branchType, settles string }
+// contextValue is the value stored under ContextKey. The XID and the branch type are stored together, so that joining
+// another transaction also resets the branch type.
+type carried struct {
+	xid        string
+	branchType string
+	settles    string // the XID that was passed to Settling
+}
 
 func with(ctx context.Context, c carried) context.Context {
 	return context.WithValue(connwait.Observe(ctx, c.xid), ContextKey, c) //lint:ignore SA1029 the key is the path of this package

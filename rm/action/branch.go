@@ -93,7 +93,8 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 		return ctx, err
 	}
 	scope.Registered()
-	return context.WithValue(PhaseOne(ctx, b), sharingKey{}, &sharing{c, env, b}), nil
+	state := &sharing{coordinator: c, env: env, branch: b}
+	return context.WithValue(PhaseOne(ctx, b), sharingKey{}, state), nil
 }
 
 // PhaseOne returns the context in which to run phase one of the registered branch b. AT and XA data sources do not
@@ -121,23 +122,29 @@ type sharing struct {
 // is BusinessActionContextUtil.addContext.
 func Share[T any](ctx context.Context, arg T) error {
 	s, ok := ctx.Value(sharingKey{}).(*sharing)
-	if b, inside := BranchFrom(ctx); !ok || !inside || b.ID != s.branch.ID {
+	current, inBranch := BranchFrom(ctx)
+	if !ok || !inBranch || current.ID != s.branch.ID {
 		return errors.New("share an argument with phase two: call it in phase one, with the context given there")
 	}
 	if s.coordinator == nil { // in a step of a saga there is no phase two
 		return nil
 	}
-	if err := sharecheck.Check(ctx, s.branch.ID, arg); err != nil {
-		return fmt.Errorf("share an argument with phase two of branch %d: %w", s.branch.ID, err)
-	}
-	data, err := Encode(s.env, arg)
-	if err == nil {
-		b := s.branch
-		b.ApplicationData = data
-		err = s.coordinator.ReportBranch(ctx, rm.Report{Branch: b, Status: protocol.BranchRegistered})
-	}
-	if err != nil {
+	if err := s.reportArgument(ctx, arg); err != nil {
 		return fmt.Errorf("share an argument with phase two of branch %d: %w", s.branch.ID, err)
 	}
 	return nil
+}
+
+// reportArgument checks and encodes arg, and sends it to the coordinator as the branch's new application data.
+func (s *sharing) reportArgument(ctx context.Context, arg any) error {
+	if err := sharecheck.Check(ctx, s.branch.ID, arg); err != nil {
+		return err
+	}
+	data, err := Encode(s.env, arg)
+	if err != nil {
+		return err
+	}
+	b := s.branch
+	b.ApplicationData = data
+	return s.coordinator.ReportBranch(ctx, rm.Report{Branch: b, Status: protocol.BranchRegistered})
 }

@@ -100,7 +100,8 @@ func Encode(env Environment, arg any) (string, error) {
 // takenName returns the name of a top-level field of the JSON object that collides with a reserved name. As an
 // optimization, it parses the object only if a reserved name occurs somewhere in its text.
 func takenName(object []byte) (string, bool) {
-	if !slices.ContainsFunc(reserved, func(name string) bool { return bytes.Contains(object, []byte(`"`+name+`"`)) }) {
+	occursInText := func(name string) bool { return bytes.Contains(object, []byte(`"`+name+`"`)) }
+	if !slices.ContainsFunc(reserved, occursInText) {
 		return "", false
 	}
 	var fields map[string]json.RawMessage
@@ -130,7 +131,8 @@ func Parse(data string) (Context, error) {
 	if err := json.Unmarshal([]byte(data), &outer); err != nil {
 		return nil, fmt.Errorf("application data of the branch: %w", err)
 	}
-	switch raw := outer.ActionContext; {
+	raw := outer.ActionContext
+	switch {
 	case len(raw) == 0 || bytes.Equal(raw, []byte("null")):
 		return nil, nil
 	case raw[0] != '{':
@@ -156,7 +158,13 @@ func (c Context) Started() time.Time {
 	var told struct {
 		StartTime int64 `json:"action-start-time"`
 	}
-	if c == nil || json.Unmarshal(c, &told) != nil || told.StartTime <= 0 {
+	if c == nil {
+		return time.Time{}
+	}
+	if err := json.Unmarshal(c, &told); err != nil {
+		return time.Time{}
+	}
+	if told.StartTime <= 0 {
 		return time.Time{}
 	}
 	return time.UnixMilli(told.StartTime)
@@ -181,7 +189,8 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 		}
 	}
 	if err := options.Unmarshal(raw, &arg); err != nil {
-		return *new(T), fmt.Errorf("action context of the branch as %T: %w", arg, err)
+		var zero T
+		return zero, fmt.Errorf("action context of the branch as %T: %w", arg, err)
 	}
 	return arg, nil
 }
@@ -193,15 +202,19 @@ func takesFields(t reflect.Type) bool {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+	if t.Kind() != reflect.Struct {
+		return false
+	}
 	unmarshaler := reflect.TypeFor[json.Unmarshaler]()
-	if t.Kind() != reflect.Struct || t.Implements(unmarshaler) || reflect.PointerTo(t).Implements(unmarshaler) {
+	if t.Implements(unmarshaler) || reflect.PointerTo(t).Implements(unmarshaler) {
 		return false
 	}
 	for i := range t.NumField() {
 		f := t.Field(i)
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		own := func(r string) bool { return strings.EqualFold(r, cmp.Or(name, f.Name)) }
-		if f.Anonymous || slices.ContainsFunc(reserved, own) {
+		tagName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		jsonName := cmp.Or(tagName, f.Name)
+		matchesField := func(name string) bool { return strings.EqualFold(name, jsonName) }
+		if f.Anonymous || slices.ContainsFunc(reserved, matchesField) {
 			return false
 		}
 	}

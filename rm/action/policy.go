@@ -63,7 +63,8 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 	if p.Retry.GiveUpAfter > 0 {
 		started = c.Started()
 	}
-	return p.retry(WithBranch(xid.Settling(ctx, b.XID), b), started, func(ctx context.Context) error { return fn(ctx, arg) })
+	ctx = WithBranch(xid.Settling(ctx, b.XID), b)
+	return p.retry(ctx, started, func(ctx context.Context) error { return fn(ctx, arg) })
 }
 
 // retry calls fn with exponential backoff until it succeeds, returns an unretryable error, or has used up its attempts,
@@ -72,12 +73,19 @@ func (p Policy) retry(ctx context.Context, started time.Time, fn func(context.Co
 	first := cmp.Or(p.Retry.Wait, 100*time.Millisecond)
 	for attempt := 1; ; attempt++ {
 		err := p.once(ctx, fn)
+		if err == nil {
+			return nil
+		}
 		var final unretryable
-		if err == nil || errors.As(err, &final) {
+		if errors.As(err, &final) {
 			return err
 		}
-		if attempt >= p.Retry.Attempts || sleep.For(ctx, backoff.Delay(attempt-1, first, math.MaxInt64)) != nil {
+		if attempt >= p.Retry.Attempts {
 			return p.applyGiveUp(err, started)
+		}
+		delay := backoff.Delay(attempt-1, first, math.MaxInt64)
+		if sleepErr := sleep.For(ctx, delay); sleepErr != nil {
+			return p.applyGiveUp(err, started) // ctx has ended; report the error of fn, not that of ctx
 		}
 	}
 }
@@ -94,7 +102,10 @@ func (p Policy) once(ctx context.Context, fn func(context.Context) error) error 
 
 // applyGiveUp marks an error as unretryable once Retry.GiveUpAfter has passed.
 func (p Policy) applyGiveUp(err error, started time.Time) error {
-	if age := time.Since(started); p.Retry.GiveUpAfter > 0 && !started.IsZero() && age > p.Retry.GiveUpAfter {
+	if p.Retry.GiveUpAfter <= 0 || started.IsZero() {
+		return err
+	}
+	if age := time.Since(started); age > p.Retry.GiveUpAfter {
 		return Unretryable(fmt.Errorf("given up %v after the try: %w", age.Round(time.Millisecond), err))
 	}
 	return err

@@ -52,8 +52,14 @@ func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error)
 			delete(r.ends, at)
 		}
 	}()
+
 	err := phaseOne(ctx)
-	if cause := context.Cause(ctx); err != nil && errors.Is(cause, ErrRolledBack) && !errors.Is(err, ErrRolledBack) {
+	if err == nil {
+		return nil
+	}
+	// If a rollback has canceled phase one, add that cause to the error, unless the error already includes it.
+	cause := context.Cause(ctx)
+	if errors.Is(cause, ErrRolledBack) && !errors.Is(err, ErrRolledBack) {
 		return fmt.Errorf("%w: %w", cause, err)
 	}
 	return err

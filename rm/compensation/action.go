@@ -80,12 +80,11 @@ type Handle[T, R any] struct {
 // branches. Register an action once, when the process starts, even in processes that never call it. Register returns
 // the errors of rm.Coordinator.RegisterResource, and is safe to retry.
 func Register[T, R any](ctx context.Context, c rm.Coordinator, a Action[T, R]) (*Handle[T, R], error) {
-	running := new(action.Running)
-	err := a.validate()
-	if err == nil {
-		err = c.RegisterResource(ctx, &resource[T, R]{a, running})
+	if err := a.validate(); err != nil {
+		return nil, fmt.Errorf("register call %q: %w", a.Name, err)
 	}
-	if err != nil {
+	running := new(action.Running)
+	if err := c.RegisterResource(ctx, &resource[T, R]{a, running}); err != nil {
 		return nil, fmt.Errorf("register call %q: %w", a.Name, err)
 	}
 	return &Handle[T, R]{action: a, coordinator: c, running: running}, nil

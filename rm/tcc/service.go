@@ -82,7 +82,7 @@ type fields map[string]json.RawMessage
 // RegisterService returns the errors of Register, or an error that names the invalid field of the struct.
 func RegisterService(ctx context.Context, c rm.Coordinator, service any) (*ServiceHandle, error) {
 	s, ok := service.(Service)
-	takes := reflect.Type(nil)
+	var takes reflect.Type // stays nil for a Service, which accepts any parameter
 	if !ok {
 		tagged, err := parseTagged(service)
 		if err != nil {
@@ -142,8 +142,11 @@ func (h *ServiceHandle) Prepare(ctx context.Context, params any) error {
 // fieldsOf returns the entries of params that are stored in the action context for phase two.
 func fieldsOf(params any) (fields, error) {
 	f, tagged, err := taggedFields(params)
-	if tagged || err != nil {
-		return f, err
+	if err != nil {
+		return nil, err
+	}
+	if tagged {
+		return f, nil
 	}
 	raw, err := exactjson.Marshal(params)
 	if err != nil {

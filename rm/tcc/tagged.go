@@ -70,8 +70,9 @@ func parseTagged(service any) (*tagged, error) {
 func checkFunction(field reflect.StructField, v reflect.Value, phase string) error {
 	t := field.Type
 	takes := "any type"
-	fits := t.Kind() == reflect.Func && !t.IsVariadic() && t.NumIn() == 2 && t.In(0) == typeContext &&
-		t.NumOut() == 2 && t.Out(0) == typeBool && t.Out(1) == typeError
+	isBinaryFunc := t.Kind() == reflect.Func && !t.IsVariadic() && t.NumIn() == 2
+	returnsBoolAndError := isBinaryFunc && t.NumOut() == 2 && t.Out(0) == typeBool && t.Out(1) == typeError
+	fits := returnsBoolAndError && t.In(0) == typeContext
 	if phase != "prepare" {
 		takes = "*tcc.BusinessActionContext"
 		fits = fits && t.In(1) == typeBAC

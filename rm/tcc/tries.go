@@ -71,7 +71,9 @@ func (t *tries) run(x string, enlist func() (context.Context, error), try func(c
 		return err
 	}
 	b, _ := BranchFrom(ctx)
-	a.branch.id, a.only = b.ID, b.ApplicationData != "" // The branch has application data only if this process registered it.
+	a.branch.id = b.ID
+	a.only = b.ApplicationData != "" // The branch has application data only if this process registered it.
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
 		if a.err != nil {
@@ -101,7 +103,8 @@ func (t *tries) finish(a *attempt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	x := a.branch.xid
-	if delete(t.running[x], a); len(t.running[x]) == 0 {
+	delete(t.running[x], a)
+	if len(t.running[x]) == 0 {
 		delete(t.running, x)
 	}
 	if a.only && a.err != nil {
@@ -162,17 +165,19 @@ func (t *tries) await(ctx context.Context, b rm.Branch) error {
 			return fmt.Errorf("a try of the transaction is still running: %w", context.Cause(ctx))
 		}
 	}
+
 	t.mu.Lock()
-	a := t.failed[branchKey{b.XID, b.ID}]
+	failedTry := t.failed[branchKey{b.XID, b.ID}]
 	t.mu.Unlock()
-	switch {
-	case a == nil:
-	case a.overtaken:
-		return Unretryable(fmt.Errorf("the transaction was committed while its try was running, and the try then failed "+
-			"(a service must wait for its tries before it answers): %w", a.err))
-	default: // the program may have seen the error, and have chosen to commit
-		slog.ErrorContext(ctx, "a TCC branch is confirmed although its try failed; return the error of Try, and use the fence",
-			"action", b.ResourceID, "xid", b.XID, "branch", b.ID, "error", redact.Error(a.err))
+	if failedTry == nil {
+		return nil
 	}
+	if failedTry.overtaken {
+		return Unretryable(fmt.Errorf("the transaction was committed while its try was running, and the try then failed "+
+			"(a service must wait for its tries before it answers): %w", failedTry.err))
+	}
+	// The application may have seen the error, and may have chosen to commit anyway.
+	slog.ErrorContext(ctx, "a TCC branch is confirmed although its try failed; return the error of Try, and use the fence",
+		"action", b.ResourceID, "xid", b.XID, "branch", b.ID, "error", redact.Error(failedTry.err))
 	return nil
 }

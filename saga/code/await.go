@@ -73,7 +73,8 @@ func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) 
 	if row.Status != machine.Succeeded {
 		return "", fmt.Errorf("%s: %w within %v", name, ErrNoSignal, timeout)
 	}
-	return cmd.signal, cases[slices.Index(names, cmd.signal)].receive(c, row)
+	received := cases[slices.Index(names, cmd.signal)]
+	return cmd.signal, received.receive(c, row)
 }
 
 // choose selects the named signal as the result of a wait. It returns false if the wait does not accept that name.
@@ -104,7 +105,8 @@ func (r *run) checkDeadline(cmd *command) error {
 		return nil
 	}
 	deadline := r.deadline
-	if byCoordinator := r.inst.Started.Add(r.timeout); r.XID != "" && byCoordinator.Before(deadline) {
+	byCoordinator := r.inst.Started.Add(r.timeout)
+	if r.XID != "" && byCoordinator.Before(deadline) {
 		// The coordinator counts the timeout from the saga's start, and a restart does not extend it.
 		deadline = byCoordinator
 	}
@@ -115,7 +117,8 @@ func (r *run) checkDeadline(cmd *command) error {
 	if length >= r.timeout && r.SettlesSagas() {
 		return fmt.Errorf("it may wait for %v, but the saga times out after %v; set a longer Flow.Timeout", length, r.timeout)
 	}
-	if _, warned := r.e.warnedWaits.LoadOrStore([2]string{r.program.Key(), cmd.place.Name}, true); !warned {
+	waitKey := [2]string{r.program.Key(), cmd.place.Name}
+	if _, warned := r.e.warnedWaits.LoadOrStore(waitKey, true); !warned {
 		r.Logger.Warn("saga: a wait may outlast the saga's time-out, which would undo the saga before the wait expires; set a longer Flow.Timeout",
 			"saga", r.inst.ID, "flow", r.program.Key(), "wait", cmd.place.Name, "length", length, "timeout", r.timeout)
 	}

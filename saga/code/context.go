@@ -197,8 +197,10 @@ func step[T any](c *Context, name string, retry *retryState, do func(ctx context
 		if err == nil {
 			return completion{value: text, status: machine.Succeeded}
 		}
-		f := run.FailureOf(err)
-		end := completion{failure: f, status: machine.Unknown, permanent: unencodable || errors.As(err, new(permanent))}
+
+		end := completion{failure: run.FailureOf(err), status: machine.Unknown}
+		end.permanent = unencodable || errors.As(err, new(permanent))
+		// The step has certainly failed only if it did nothing, and no earlier call may have done its work.
 		if !cmd.repeats && (errors.As(err, new(notDone)) || driver.SaysNotSent(err)) {
 			end.status = machine.Failed
 		}
@@ -275,12 +277,15 @@ func (c *Context) Version(change string, oldest, newest int) int {
 	r := c.s.run
 	n, known := r.versions[change]
 	path := "version " + change
+	lookupFinished := r.all[path] != nil && r.open[path] == nil
+	isLive := !r.h.Behind() && !r.undoing // the replay is over, and the saga is going forward
+	// If no case applies, the log has no row for this lookup, and the saga gets version 0.
 	switch {
 	case known:
-	case r.all[path] != nil && r.open[path] == nil:
+	case lookupFinished:
 		// Another branch's lookup has finished, but that branch has not yet run to store the result in r.versions.
 		n, _ = value[int](c, r.all[path].row)
-	case r.h.Has(path) || !r.h.Behind() && !r.undoing:
+	case r.h.Has(path) || isLive:
 		cmd := &command{place: history.Place{Path: path, Kind: history.Version, Name: change}, value: fmt.Sprint(newest)}
 		n, _ = value[int](c, c.do(cmd))
 	}
@@ -292,8 +297,9 @@ func (c *Context) Version(change string, oldest, newest int) int {
 			// or the replay will report that the function does not reach the rest of the log.
 			c.s.park()
 		}
-		r.refuse(history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d of %q", n, change)},
-			history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d to %d of %q", oldest, newest, change)})
+		logged := history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d of %q", n, change)}
+		supported := history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d to %d of %q", oldest, newest, change)}
+		r.refuse(logged, supported)
 		c.s.park() // never returns: the run unwinds the coroutine
 	}
 	return n

@@ -32,16 +32,20 @@ type unwound struct{}
 // spawn creates a coroutine for f and adds it to the ready queue. group is the Group that it belongs to, or nil.
 func (r *run) spawn(of *Group, path string, f func(c *Context) error) *coroutine {
 	s := &coroutine{run: r, group: of, path: path, resume: make(chan bool)}
-	r.coroutines, r.ready = append(r.coroutines, s), append(r.ready, s)
+	r.coroutines = append(r.coroutines, s)
+	r.ready = append(r.ready, s)
 	go func() {
+		// The deferred calls run in reverse order: handle a panic, wait for the branches, and return control to the
+		// run.
 		defer func() {
 			s.ended = true
 			r.yielded <- struct{}{}
 		}()
 		defer s.join()
-		returned := false
+		returned := false // stays false after a panic or runtime.Goexit
 		defer func() {
-			if v := recover(); !returned && v != any(unwound{}) {
+			v := recover()
+			if !returned && v != any(unwound{}) {
 				s.err = r.panicked(v)
 			}
 		}()
@@ -81,12 +85,15 @@ func (r *run) runReady() {
 		s := r.ready[0]
 		r.ready = r.ready[1:]
 		r.switchTo(s, true)
-		if g := s.group; s.ended && g != nil {
-			g.running--
-			if g.running == 0 && g.waiting {
-				g.waiting = false
-				r.ready = append(r.ready, g.parent)
-			}
+		g := s.group
+		if !s.ended || g == nil {
+			continue
+		}
+		// A branch has ended. If it was the last one, resume the coroutine that waits for the group.
+		g.running--
+		if g.running == 0 && g.waiting {
+			g.waiting = false
+			r.ready = append(r.ready, g.parent)
 		}
 	}
 }

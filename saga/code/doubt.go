@@ -37,9 +37,13 @@ func (r *run) succeed(ctx context.Context) error {
 		// wait for them.
 		r.PostWith(b, machine.EndNotice(machine.RetryUndo, i))
 	}
-	if err := r.finishUnlessUndone(ctx, b); err != nil || i.Status != machine.Succeeded {
+	if err := r.finishUnlessUndone(ctx, b); err != nil {
 		return err
 	}
+	if i.Status != machine.Succeeded { // an undo was requested, so the saga has not succeeded after all
+		return nil
+	}
+
 	for _, row := range r.h.InDoubt() {
 		if r.h.Undo(row) == nil {
 			r.Logger.Warn("saga: it has succeeded, but one of its steps failed with an unknown outcome and was not undone; "+
@@ -139,8 +143,11 @@ func (r *run) undoInProgress() bool {
 // findRoot sets the transaction of a nested saga's run to that of the outermost saga. A nested run normally inherits it
 // from its parent's run, but RetryInDoubt runs without a parent.
 func (r *run) findRoot(ctx context.Context) error {
-	for i := r.inst; i.ParentID != ""; {
-		outer, _, err := r.Load(ctx, i.ParentID[:max(strings.LastIndexByte(i.ParentID, ':'), 0)])
+	i := r.inst
+	for i.ParentID != "" {
+		// ParentID consists of the outer instance's ID, a colon, and the ID of the row that started the nested saga.
+		colon := max(strings.LastIndexByte(i.ParentID, ':'), 0)
+		outer, _, err := r.Load(ctx, i.ParentID[:colon])
 		if err != nil {
 			return err
 		}

@@ -49,8 +49,13 @@ func (r *run) interrupted(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return driver.ErrClosed
 		}
-		if err := cmp.Or(r.record(ctx, end), r.flush(ctx)); err != nil {
-			return err
+		recordErr := r.record(ctx, end)
+		flushErr := r.flush(ctx) // flush even if record has failed
+		if recordErr != nil {
+			return recordErr
+		}
+		if flushErr != nil {
+			return flushErr
 		}
 	}
 	if err := r.giveBackSignals(ctx); err != nil {
@@ -68,7 +73,10 @@ func (r *run) fail(ctx context.Context) error {
 	i.Status = machine.Failed
 	todo, err := r.toUndo()
 	if err != nil {
-		return cmp.Or(r.flush(ctx), err)
+		if flushErr := r.flush(ctx); flushErr != nil {
+			return flushErr
+		}
+		return err
 	}
 	if len(todo) == 0 {
 		return r.finish(ctx)
@@ -127,8 +135,9 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 // unfinished row from an earlier run is continued instead. After machine.MaxAttemptRows attempts, the last row is
 // reused, so that the log does not keep growing. See undo for unloggedInstance.
 func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instance) (*machine.Row, error) {
-	switch last := r.h.Undo(cmd.row); {
-	case last == nil:
+	last := r.h.Undo(cmd.row)
+	switch {
+	case last == nil: // this is the first attempt
 	case !last.Finished() && note != nil:
 		// The undo of a step in doubt had already begun, and now the whole saga is being undone.
 		return last, r.write(ctx, &machine.Batch{Note: note})
@@ -190,7 +199,8 @@ func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (fail
 	row.Status = machine.Succeeded
 	row.Failure = nil
 	if why != nil {
-		row.Status, row.Failure = machine.Failed, r.FailureOf(why)
+		row.Status = machine.Failed
+		row.Failure = r.FailureOf(why)
 	}
 	r.h.End(row, time.Now(), "null")
 	return why != nil, r.write(ctx, &machine.Batch{Done: []*machine.Row{row}})
@@ -241,28 +251,46 @@ func (r *run) endBatch() *machine.Batch {
 // runInner runs the nested saga of cmd to its end. It starts the saga, or resumes it if an earlier run has started it.
 func (r *run) runInner(ctx context.Context, cmd *command, key, in string) completion {
 	inner, err := r.loadInner(ctx, cmd, key)
-	if err == nil && inner == nil {
-		p := r.e.program(key)
-		if p == nil {
-			return completion{status: machine.Failed, failure: r.FailureOf(fmt.Errorf("%s: %w; give it to Engine.Register", key, driver.ErrNotRegistered))}
-		}
-		inst := r.e.newInstance(p, sagalog.NewID(time.Now()), in)
-		inst.ParentID = driver.ChildOf(cmd.row)
-		err = r.Log().Write(ctx, &machine.Batch{Insert: inst})
-		if err == nil {
-			inner = r.inner(p, inst, nil)
-			inner.first = true
-			err = inner.run(ctx)
-		} else if errors.Is(err, sagalog.ErrValue) { // The log has rejected a value, so the nested saga has certainly not begun.
-			return completion{status: machine.Failed, failure: r.FailureOf(err)}
-		}
-	} else if err == nil {
-		inner, err = r.resumeInner(ctx, inner)
+	if err != nil {
+		return completion{fatal: err}
+	}
+	if inner == nil {
+		return r.startNested(ctx, cmd, key, in)
+	}
+	inner, err = r.resumeInner(ctx, inner)
+	if err != nil {
+		return completion{fatal: err}
+	}
+	return nestedCompletion(inner.inst)
+}
+
+// startNested logs a new nested saga for cmd, and runs it to its end.
+func (r *run) startNested(ctx context.Context, cmd *command, key, in string) completion {
+	p := r.e.program(key)
+	if p == nil {
+		return completion{status: machine.Failed, failure: r.FailureOf(fmt.Errorf("%s: %w; give it to Engine.Register", key, driver.ErrNotRegistered))}
+	}
+	inst := r.e.newInstance(p, sagalog.NewID(time.Now()), in)
+	inst.ParentID = driver.ChildOf(cmd.row)
+	err := r.Log().Write(ctx, &machine.Batch{Insert: inst})
+	if errors.Is(err, sagalog.ErrValue) { // The log has rejected a value, so the nested saga has certainly not begun.
+		return completion{status: machine.Failed, failure: r.FailureOf(err)}
 	}
 	if err != nil {
 		return completion{fatal: err}
 	}
-	i := inner.inst
+
+	nested := r.inner(p, inst, nil)
+	nested.first = true
+	if err := nested.run(ctx); err != nil {
+		return completion{fatal: err}
+	}
+	return nestedCompletion(nested.inst)
+}
+
+// nestedCompletion converts the end of a nested saga to the outcome of the command that started it. The command has
+// failed if the saga has left no effects. Its outcome is unknown if the saga has halted or could not be undone.
+func nestedCompletion(i *machine.Instance) completion {
 	text, _ := i.EndParams[codeOut].(string)
 	end := completion{value: text, status: machine.Succeeded, failure: i.Failure}
 	switch {
@@ -338,8 +366,11 @@ func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
 // started.
 func (r *run) loadInner(ctx context.Context, cmd *command, key string) (*run, error) {
 	ids, err := r.Log().Children(ctx, driver.ChildOf(cmd.row))
-	if err != nil || len(ids) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(ids) == 0 {
+		return nil, nil
 	}
 	log, d, err := r.Log().Load(ctx, ids[0])
 	if err != nil {

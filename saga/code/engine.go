@@ -171,9 +171,10 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 	}
 	r := e.newRun(p, inst, nil)
 	r.first = true
-	starting, started := driver.WhileStarting(life, ctx)
-	defer started()
-	err = e.First(starting, &machine.Batch{Insert: inst}, true)
+
+	startCtx, release := driver.WhileStarting(life, ctx)
+	defer release()
+	err = e.First(startCtx, &machine.Batch{Insert: inst}, true)
 	if errors.Is(err, sagalog.ErrUnanswered) {
 		e.launch(life, r, err)
 		return nil, fail(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
@@ -204,12 +205,17 @@ func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.
 // Resume restarts a saga during recovery. It implements driver.Resume. The Run's Settled channel is closed when the
 // replay has reached the end of the log, so Recover does not have to wait for the saga to end.
 func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-	return e.resume(func(log *machine.Log, _ *Program) (*machine.Batch, error) { return restartBatch(log.Instance), nil })(life, log, d)
+	resume := e.resume(func(log *machine.Log, _ *Program) (*machine.Batch, error) {
+		return restartBatch(log.Instance), nil
+	})
+	return resume(life, log, d)
 }
 
 // Forward continues a saga. If the saga has halted, the step that failed last runs again.
 func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
-	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.forwardBatch(ctx, log, p) }))
+	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
+		return e.forwardBatch(ctx, log, p)
+	}))
 }
 
 // Commit handles a coordinator's commit request. It is like Forward, except that a saga whose rollback has begun is
@@ -228,8 +234,11 @@ func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 // unchanged, and can still be undone.
 func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program) (*machine.Batch, error) {
 	b, err := e.operationBatch(log, p, false)
-	if err != nil || b == nil || len(b.Again) == 0 {
-		return b, err
+	if err != nil {
+		return nil, err
+	}
+	if b == nil || len(b.Again) == 0 { // there is no step to retry
+		return b, nil
 	}
 	if _, err := e.replayTo(ctx, log, p, b.Again[0]); err != nil {
 		return nil, err
@@ -280,12 +289,16 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 			return nil, fmt.Errorf("%w: no compensation of the step %s has failed", machine.ErrDenied, step)
 		}
 		b, err := e.operationBatch(log, p, true)
-		if err == nil && b != nil {
-			undone.Status = machine.Succeeded
-			undone.Ended = log.Instance.Updated
-			b.Done = append(b.Done, undone)
+		if err != nil {
+			return nil, err
 		}
-		return b, err
+		if b == nil {
+			return nil, nil
+		}
+		undone.Status = machine.Succeeded
+		undone.Ended = log.Instance.Updated
+		b.Done = append(b.Done, undone)
+		return b, nil
 	}))
 }
 
@@ -293,20 +306,22 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 // If makeBatch returns a nil batch, there is nothing to do, and the saga is returned unchanged.
 func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
 	return func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-		id, p := log.Instance.ID, e.defined(d)
+		id := log.Instance.ID
+		p := e.defined(d)
 		if err := e.checkRegistered(p, id); err != nil {
 			return nil, nil, err
 		}
 		b, err := begin(log, p)
-		if err == nil && b == nil {
-			return nil, outcome(log.Instance, log.Rows, p), nil
-		}
-		if err == nil {
-			err = e.restart(life, p, b)
-		}
 		if err != nil {
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
 		}
+		if b == nil {
+			return nil, outcome(log.Instance, log.Rows, p), nil
+		}
+		if err := e.restart(life, p, b); err != nil {
+			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
+		}
+
 		r := e.newRun(p, log.Instance, log.Rows)
 		for _, row := range b.Done { // resolved by an operator
 			r.ReportCorrected(life, row)

@@ -65,19 +65,27 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	if errors.Is(err, sagalog.ErrNotFound) {
 		return "", nil
 	}
-	if err == nil {
-		_, err = e.receiverOf(ctx, log.Instance)
+	if err != nil {
+		return "", unnoticedSignalError(err)
 	}
+	_, err = e.receiverOf(ctx, log.Instance)
 	if errors.Is(err, errMachineSignal) {
 		return "", err
 	}
-	if err == nil {
-		err = e.passOn(log.Instance, []*machine.Row{row}, func(b *machine.Batch) error { return e.Store.Write(ctx, b) })
-	}
 	if err != nil {
-		return "", fmt.Errorf("the signal is stored, but its saga may not notice it; send it again with the same SignalOptions.Key: %w", err)
+		return "", unnoticedSignalError(err)
+	}
+	write := func(b *machine.Batch) error { return e.Store.Write(ctx, b) }
+	if err := e.passOn(log.Instance, []*machine.Row{row}, write); err != nil {
+		return "", unnoticedSignalError(err)
 	}
 	return log.Instance.ID, e.checkStillOpen(ctx, addressedTo(log.Instance, row), isNew)
+}
+
+// unnoticedSignalError wraps an error that occurred after a signal was stored in a mailbox, and before it was moved
+// to its saga.
+func unnoticedSignalError(err error) error {
+	return fmt.Errorf("the signal is stored, but its saga may not notice it; send it again with the same SignalOptions.Key: %w", err)
 }
 
 // hasMailboxes reports whether the store can keep signals for a saga that has not started.

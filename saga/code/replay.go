@@ -29,41 +29,56 @@ func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definiti
 func (r *run) dryRun(ctx context.Context) error {
 	defer r.unwind()
 	r.dry = true
-	if _, err := r.play(ctx, ctx); err != nil && !errors.Is(err, errEndOfLog) && !errors.Is(err, errUndo) {
+	_, err := r.play(ctx, ctx)
+	reachedEndOfLog := errors.Is(err, errEndOfLog) || errors.Is(err, errUndo)
+	if err != nil && !reachedEndOfLog {
 		return err
 	}
+
 	for _, cmd := range r.open {
 		for _, awaited := range cmd.awaited {
-			if s := history.NextSignal(r.h.Rows(), awaited.name); s != nil && !r.undoing {
-				if err := r.checkPending(cmd, s); err != nil {
-					return err
-				}
+			signal := history.NextSignal(r.h.Rows(), awaited.name)
+			if signal == nil || r.undoing {
+				continue
+			}
+			if err := r.checkPending(cmd, signal); err != nil {
+				return err
 			}
 		}
 	}
+
 	todo, err := r.toUndo()
+	if err != nil {
+		return err
+	}
+	var nestedErrs error
 	for _, cmd := range todo {
 		if cmd.place.Kind == history.Child {
-			err = errors.Join(err, r.dryRunInner(ctx, cmd))
+			nestedErrs = errors.Join(nestedErrs, r.dryRunInner(ctx, cmd))
 		}
 	}
-	if err == nil {
-		return r.suspect
+	if nestedErrs != nil {
+		return nestedErrs
 	}
-	return err
+	return r.suspect
 }
 
 // dryRunNested does a dry run of the nested saga of cmd. If that saga has not started, it only checks that its code is
 // registered.
 func (r *run) dryRunInner(ctx context.Context, cmd *command) error {
+	wrap := func(err error) error { return fmt.Errorf("saga %s: nested %v: %w", r.inst.ID, cmd.place, err) }
 	inner, err := r.loadInner(ctx, cmd, cmd.place.Name)
-	if err == nil && inner != nil {
-		err = inner.dryRun(ctx)
-	} else if err == nil && r.e.program(cmd.place.Name) == nil {
-		err = driver.ErrNotRegistered
-	}
 	if err != nil {
-		return fmt.Errorf("saga %s: nested %v: %w", r.inst.ID, cmd.place, err)
+		return wrap(err)
+	}
+	if inner == nil {
+		if r.e.program(cmd.place.Name) == nil {
+			return wrap(driver.ErrNotRegistered)
+		}
+		return nil
+	}
+	if err := inner.dryRun(ctx); err != nil {
+		return wrap(err)
 	}
 	return nil
 }

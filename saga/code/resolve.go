@@ -39,7 +39,9 @@ func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*d
 		}
 		row.Status = machine.Succeeded
 		r.h.End(row, time.Now(), cmp.Or(result, "{}"))
-		b.Again, b.Done = nil, b.Again
+		// Log the step as done, instead of running it again.
+		b.Done = b.Again
+		b.Again = nil
 		return b, e.Log().Takes(row.Output)
 	})
 
@@ -66,12 +68,20 @@ func (r *run) checkSupplied(row *machine.Row, result string) error {
 		return fmt.Errorf("%w: a saga in code cannot go on without the result of a step; give --result in the form %s",
 			machine.ErrDenied, form)
 	}
-	d, err := r.e.diff(r.inst.ID, cmp.Or(result, "{}"), r.all[row.ServiceMethod].result)
-	if lost := slices.Concat(d.Unread, d.Altered); err == nil && len(lost) > 0 {
-		err = fmt.Errorf("%q would be lost", lost)
-	}
-	if err != nil {
+	if err := r.checkLossless(cmp.Or(result, "{}"), r.all[row.ServiceMethod].result); err != nil {
 		return fmt.Errorf("the result does not fit %s: %w; want the form %s", row.Name, err, cmp.Or(form, "{}"))
+	}
+	return nil
+}
+
+// checkLossless returns an error unless the JSON text can be decoded as type t without dropping or altering data.
+func (r *run) checkLossless(text string, t reflect.Type) error {
+	d, err := r.e.diff(r.inst.ID, text, t)
+	if err != nil {
+		return err
+	}
+	if lost := slices.Concat(d.Unread, d.Altered); len(lost) > 0 {
+		return fmt.Errorf("%q would be lost", lost)
 	}
 	return nil
 }
@@ -117,8 +127,11 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 		return report, nil
 	}
 	b, err := e.operationBatch(log, p, false)
-	if err != nil || b == nil || len(b.Again) == 0 {
+	if err != nil {
 		return report, err
+	}
+	if b == nil || len(b.Again) == 0 { // there is no failed step to resolve
+		return report, nil
 	}
 	r, err := e.replayTo(ctx, log, p, b.Again[0])
 	if errors.Is(err, driver.ErrChanged) {
@@ -145,7 +158,8 @@ func describe(i *machine.Instance, h *history.History, step *machine.Row, undo b
 	}{Saga: json.RawMessage(in)}
 	for _, row := range slices.Backward(h.Rows()) {
 		value := history.Value(row)
-		if row.Status == machine.Succeeded && value != "" && value != "null" && history.Begun(row) <= history.Begun(step) {
+		hasResult := row.Status == machine.Succeeded && value != "" && value != "null"
+		if hasResult && history.Begun(row) <= history.Begun(step) {
 			known.Results = append(known.Results, map[string]json.RawMessage{row.Name: json.RawMessage(value)})
 		}
 	}
@@ -163,8 +177,9 @@ func describe(i *machine.Instance, h *history.History, step *machine.Row, undo b
 // Pending describes the unfinished waits and timers among a saga's rows, and returns its unfinished calls.
 func Pending(rows []*machine.Row) (waits []string, calls []*machine.Row) {
 	for _, row := range rows {
-		switch kind := history.Kind(row.Type); {
-		case row.Finished() || kind == history.Signal:
+		kind := history.Kind(row.Type)
+		switch {
+		case row.Finished() || kind == history.Signal: // not pending
 		case kind == history.Wait:
 			waits = append(waits, "the signal "+row.Name)
 		case kind == history.Timer:

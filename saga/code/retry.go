@@ -79,7 +79,10 @@ func (s *retryState) backsOff() bool { return s != nil && time.Now().Before(s.ne
 
 // allows reports whether a step should be retried after an attempt with the outcome end.
 func (s *retryState) allows(end completion) bool {
-	return s != nil && end.failure != nil && !end.permanent && s.failed+1 < s.policy.MaxAttempts
+	if s == nil || end.failure == nil || end.permanent {
+		return false
+	}
+	return s.failed+1 < s.policy.MaxAttempts
 }
 
 // scheduleRetry logs a failed attempt, and makes the step wait for the next.
@@ -101,7 +104,10 @@ func (r *run) scheduleRetry(ctx context.Context, end completion) error {
 func (r *run) nextRetry() <-chan time.Time {
 	var first *retryState
 	for _, cmd := range r.open {
-		if cmd.retry != nil && !cmd.launched && (first == nil || cmd.retry.next.Before(first.next)) {
+		if cmd.retry == nil || cmd.launched {
+			continue
+		}
+		if first == nil || cmd.retry.next.Before(first.next) {
 			first = cmd.retry
 		}
 	}

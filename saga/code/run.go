@@ -1,7 +1,6 @@
 package code
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,11 +98,27 @@ type run struct {
 // newRun returns a run for the instance i, whose log has the given rows. To receive undo requests, the instance must
 // already be active in the driver.
 func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
-	r := &run{Transaction: e.TransactionOf(i, p.Key(), true), e: e, program: p, inst: i, h: history.New(rows),
-		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, undoNested: make(chan struct{}),
-		open: map[string]*command{}, all: map[string]*command{}, results: make(chan completion), undoing: i.Compensation != "",
-		deadline: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
-	r.timeout = p.Timeout
+	r := &run{
+		Transaction: e.TransactionOf(i, p.Key(), true),
+		e:           e,
+		program:     p,
+		inst:        i,
+		h:           history.New(rows),
+		deadline:    time.Now().Add(p.Timeout),
+		timeout:     p.Timeout,
+		undoing:     i.Compensation != "",
+
+		replayed:   make(chan struct{}),
+		yielded:    make(chan struct{}),
+		undoNested: make(chan struct{}),
+		results:    make(chan completion),
+
+		versions: map[string]int{},
+		open:     map[string]*command{},
+		all:      map[string]*command{},
+		warned:   map[string]bool{},
+		inbox:    map[string][]*machine.Row{},
+	}
 	r.endedBefore = slices.ContainsFunc(rows, func(row *machine.Row) bool {
 		// A crash can happen after the failed compensation is logged and before the end is. So the row alone does not
 		// prove that the saga has ended.
@@ -142,7 +157,10 @@ func (r *run) run(ctx context.Context) error {
 		return r.interrupted(ctx)
 	}
 	if err != nil {
-		return cmp.Or(r.flush(ctx), err)
+		if flushErr := r.flush(ctx); flushErr != nil {
+			return flushErr
+		}
+		return err
 	}
 	r.markReplayed()
 	return r.returned(ctx, main.err)
@@ -163,7 +181,8 @@ func (r *run) checkReplay(ctx context.Context) error {
 // be canceled separately from ctx. play returns errUndo if the function must be stopped to undo the saga.
 func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
 	in, _ := r.inst.StartParams[codeIn].(string)
-	if !r.first && (!r.undoing || r.h.Behind()) {
+	undoingEmptySaga := r.undoing && !r.h.Behind()
+	if !r.first && !undoingEmptySaga {
 		// Check that the current code can still decode the logged input. Skip the check when undoing a saga that has
 		// done nothing, which must always be possible.
 		if err := r.checkValue(history.Place{}, in, r.program.Input, r.inst.StartParams); err != nil {
@@ -218,7 +237,8 @@ func (r *run) begin(ctx context.Context) error {
 			continue
 		}
 		if first := r.open[cmd.place.Path]; first != nil { // Branches that look up the same version share one row.
-			cmd.row, first.waiting = first.row, append(first.waiting, cmd.waiting...)
+			cmd.row = first.row
+			first.waiting = append(first.waiting, cmd.waiting...)
 			continue
 		}
 		row, err := r.h.Visit(cmd.place)
@@ -228,9 +248,10 @@ func (r *run) begin(ctx context.Context) error {
 		if row == nil && r.dry {
 			return errEndOfLog
 		}
-		r.open[cmd.place.Path], r.all[cmd.place.Path] = cmd, cmd
+		r.open[cmd.place.Path] = cmd
+		r.all[cmd.place.Path] = cmd
 		cmd.row = row
-		if row != nil {
+		if row != nil { // An earlier run has logged the command.
 			cmd.repeats = !row.Finished()
 			if row.ForUpdate && cmd.undo == nil {
 				r.warn(r.undoIsGone(cmd))
@@ -381,27 +402,34 @@ func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
 		return completion{}, err
 	}
 	for {
-		for _, cmd := range r.open {
-			switch {
-			case cmd.launched || cmd.do == nil || cmd.retry.backsOff():
-			case cmd.place.Kind == history.Child:
-				// A nested saga is not canceled through its context. It learns of an undo through undoNested.
-				r.launch(ctx, cmd)
-			default:
-				r.launch(calls, cmd)
-			}
-		}
+		r.launchDueCalls(ctx, calls)
 		end, err := r.await(ctx)
-		switch {
-		case err != nil:
+		if err != nil {
 			return end, err
-		case end.command == nil: // a retry is due
-		case !end.command.retry.allows(end):
+		}
+		if end.command == nil { // a retry is due
+			continue
+		}
+		if !end.command.retry.allows(end) {
 			return end, nil
-		default:
-			if err := r.scheduleRetry(ctx, end); err != nil {
-				return end, err
-			}
+		}
+		if err := r.scheduleRetry(ctx, end); err != nil {
+			return end, err
+		}
+	}
+}
+
+// launchDueCalls starts the open steps and nested sagas that are neither in flight nor in a backoff.
+func (r *run) launchDueCalls(ctx, callCtx context.Context) {
+	for _, cmd := range r.open {
+		if cmd.launched || cmd.do == nil || cmd.retry.backsOff() {
+			continue
+		}
+		if cmd.place.Kind == history.Child {
+			// A nested saga is not canceled through its context. It learns of an undo through undoNested.
+			r.launch(ctx, cmd)
+		} else {
+			r.launch(callCtx, cmd)
 		}
 	}
 }
@@ -438,7 +466,8 @@ func (r *run) record(ctx context.Context, end completion) error {
 	r.h.End(row, time.Now(), end.value)
 	if err := r.Log().Takes(row.Output); err != nil {
 		// The log cannot store the result. Treat the step as in doubt, so that its undo gets the zero value.
-		row.Status, row.Failure = machine.Unknown, r.FailureOf(err)
+		row.Status = machine.Unknown
+		row.Failure = r.FailureOf(err)
 		r.h.End(row, time.Now(), "")
 	}
 	if len(cmd.awaited) > 1 && end.signal != nil {
@@ -455,7 +484,8 @@ func (r *run) record(ctx context.Context, end completion) error {
 		s.Ended = row.Ended
 		rows = append(rows, s)
 	}
-	if !cmd.repeats || cmd.do == nil || row.Status != machine.Succeeded || r.ReportSuccess {
+	repeatedCallSucceeded := cmd.repeats && cmd.do != nil && row.Status == machine.Succeeded
+	if !repeatedCallSucceeded || r.ReportSuccess {
 		return r.hold(ctx, rows)
 	}
 	// A repeated call has succeeded. An earlier run may have reported its branch to the coordinator as failed, so
@@ -478,9 +508,13 @@ func (r *run) await(ctx context.Context) (completion, error) {
 	defer r.unlisten(news)
 	for {
 		end, wait, err := r.pollWaits(ctx)
-		if err != nil || end.command != nil {
+		if err != nil {
 			return end, err
 		}
+		if end.command != nil {
+			return end, nil
+		}
+
 		var park <-chan struct{}
 		if r.calls == 0 { // With no call in flight, nothing is lost by stopping as soon as the engine begins to close.
 			park = r.Parked()
@@ -499,21 +533,22 @@ func (r *run) await(ctx context.Context) (completion, error) {
 			return completion{}, nil
 		case <-limit.C:
 			r.inst.Failure = &machine.Failure{Class: "Timeout", Message: fmt.Sprintf("it has taken longer than %v", r.program.Timeout)}
-			err = errUndo
+			return end, errUndo
 		case <-r.undoRequested:
 			r.inst.Failure = r.undoCause()
-			err = errUndo
+			return end, errUndo
 		case <-park:
-			err = driver.ErrClosed
+			return end, driver.ErrClosed
 		case <-ctx.Done():
-			err = driver.ErrClosed
+			return end, driver.ErrClosed
 		}
-		if err == nil && ctx.Err() != nil {
+
+		if ctx.Err() != nil {
 			// Discard the result of a call that was canceled: it does not show the step's real outcome.
-			err = driver.ErrClosed
+			return end, driver.ErrClosed
 		}
-		if err != nil || end.command != nil {
-			return end, err
+		if end.command != nil {
+			return end, nil
 		}
 	}
 }

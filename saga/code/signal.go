@@ -74,10 +74,13 @@ var errMachineSignal = errors.New("a state machine takes no signals")
 // receiverOf returns the definition of an instance, or errMachineSignal if it is not a saga in code.
 func (e *Engine) receiverOf(ctx context.Context, i *machine.Instance) (sagalog.Definition, error) {
 	d, err := e.DefinitionOf(ctx, i)
-	if err == nil && d.Type != sagalog.Code {
+	if err != nil {
+		return d, err
+	}
+	if d.Type != sagalog.Code {
 		return d, errMachineSignal
 	}
-	return d, err
+	return d, nil
 }
 
 // send stores a signal for a saga that has started.
@@ -112,7 +115,10 @@ func (e *Engine) storeSignal(ctx context.Context, row *machine.Row, notices []ma
 	if o.Key != "" && errors.Is(err, sagalog.ErrExists) {
 		return false, nil
 	}
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	return true, nil
 }
 
 // checkStillOpen is called after a signal has been stored. It returns ErrEnded if the saga has ended in the meantime
@@ -157,7 +163,8 @@ func (e *Engine) undelivered(ctx context.Context, id, rowID string) error {
 // refusesSignals reports whether an instance no longer accepts signals, because it has ended or is being undone. A
 // halted saga still accepts them, since it may be continued.
 func refusesSignals(i *machine.Instance) bool {
-	return i.Compensation != "" || !i.Live && i.Status != machine.Unknown
+	hasEnded := !i.Live && i.Status != machine.Unknown
+	return i.Compensation != "" || hasEnded
 }
 
 // sentPrefix starts the ServiceType column of a signal's row, which holds the time of sending in Unix milliseconds, as

@@ -85,7 +85,10 @@ func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice m
 	// After an error, the notice stays in the log, and the driver calls CheckSignals again later. A process that lacks
 	// the handler leaves the notice to other nodes.
 	log, d, err := e.Load(ctx, i.ID)
-	if p := e.defined(d); err == nil && p.OnUnreadSignal != nil {
+	if err != nil {
+		return
+	}
+	if p := e.defined(d); p.OnUnreadSignal != nil {
 		e.queueSignalCheck(log.Instance, p, notice)
 	}
 }
@@ -132,7 +135,8 @@ func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 			for _, address := range e.signalAddresses(c.instance) {
 				signals = append(signals, unread[address]...)
 			}
-			e.finishCheck(ctx, c, e.handleUnread(ctx, c, signals))
+			handleErr := e.handleUnread(ctx, c, signals)
+			e.finishCheck(ctx, c, handleErr)
 		}
 	}
 }
@@ -158,7 +162,8 @@ func (e *Engine) readUnread(ctx context.Context, checks []signalCheck) (map[stri
 // finishCheck removes a successful check from the queue, together with its notice. If err is not nil, it schedules a
 // retry instead.
 func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
-	if c.program.OnUnreadSignal != nil && (err != nil || !c.notBefore.IsZero()) && ctx.Err() == nil {
+	failedNowOrBefore := err != nil || !c.notBefore.IsZero()
+	if c.program.OnUnreadSignal != nil && failedNowOrBefore && ctx.Err() == nil {
 		e.TrackFollowUp(ctx, c.instance, "saga: an unread signal could not be handled; trying again", err)
 	}
 	e.mu.Lock()
@@ -209,7 +214,9 @@ func (e *Engine) callHandler(ctx context.Context, c signalCheck, s *machine.Row)
 	defer cancel()
 	result := make(chan error)
 	driver.Go(result, driver.ErrBrokeOff, func() error {
-		return e.Protect(c.instance.ID, "OnUnreadSignal", func() error { return c.program.OnUnreadSignal(call, sagalog.SignalOf(s, c.instance)) })
+		return e.Protect(c.instance.ID, "OnUnreadSignal", func() error {
+			return c.program.OnUnreadSignal(call, sagalog.SignalOf(s, c.instance))
+		})
 	})
 	if err := <-result; err != nil {
 		return err

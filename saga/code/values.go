@@ -62,17 +62,19 @@ var mainPackage = sync.OnceValue(func() string {
 
 // typeID identifies a named type, or a slice of one, across builds; it is empty for other types.
 func typeID(t reflect.Type) string {
-	switch {
-	case t == nil:
-		return ""
-	case t.PkgPath() != "":
-	case t.Kind() == reflect.Pointer:
-		return typeID(t.Elem())
-	case t.Kind() == reflect.Slice && typeID(t.Elem()) != "":
-		return typeID(t.Elem()) + "[]"
-	default:
+	if t == nil {
 		return ""
 	}
+	if t.PkgPath() == "" { // a predeclared or unnamed type
+		switch {
+		case t.Kind() == reflect.Pointer:
+			return typeID(t.Elem())
+		case t.Kind() == reflect.Slice && typeID(t.Elem()) != "":
+			return typeID(t.Elem()) + "[]"
+		}
+		return ""
+	}
+
 	pkg := t.PkgPath()
 	if pkg == "main" {
 		pkg = mainPackage()
@@ -93,11 +95,11 @@ func entry[T any](params any, key string) (T, bool) {
 func (e *Engine) diff(id, text string, t reflect.Type) (d exactjson.Difference, err error) {
 	err = e.Protect(id, "decoding "+t.String(), func() error {
 		v := reflect.New(t).Interface()
-		err := e.Unmarshal([]byte(text), v)
-		if err == nil {
-			d = exactjson.Diff([]byte(text), v)
+		if err := e.Unmarshal([]byte(text), v); err != nil {
+			return err
 		}
-		return err
+		d = exactjson.Diff([]byte(text), v)
+		return nil
 	})
 	return d, err
 }
@@ -127,7 +129,8 @@ func (r *run) checkValue(at history.Place, text string, t reflect.Type, params a
 	d, err := r.e.diff(r.inst.ID, text, t)
 	writeOnly, known := entry[string](params, keyWriteOnly)
 	neverRead := func(m exactjson.Member) bool { return strings.Contains(","+writeOnly, ","+m.String()+",") }
-	d.Unread, d.Unset = slices.DeleteFunc(d.Unread, neverRead), slices.DeleteFunc(d.Unset, neverRead)
+	d.Unread = slices.DeleteFunc(d.Unread, neverRead)
+	d.Unset = slices.DeleteFunc(d.Unset, neverRead)
 	switch {
 	case err != nil:
 		return r.unreadable(at, t, err)
@@ -147,10 +150,11 @@ func (r *run) checkLogged(cmd *command) error {
 	if name, ok := entry[string](row.Output, keySignal); ok && !cmd.choose(name) {
 		return r.changedAt(cmd.place, "%v has received the signal %q, which it does not wait for now", cmd.place, name)
 	}
-	if before, _ := entry[bool](row.Output, keyUnreadable); before || cmd.result == nil || row.Status != machine.Succeeded {
+	wasUnreadable, _ := entry[bool](row.Output, keyUnreadable)
+	if wasUnreadable || cmd.result == nil || row.Status != machine.Succeeded {
 		return nil
 	}
-	if cmd.signal == "" {
+	if cmd.signal == "" { // the result of a step or a nested saga
 		return r.checkValue(cmd.place, history.Value(row), cmd.result, row.Output)
 	}
 
@@ -183,7 +187,8 @@ func (r *run) checkPending(cmd *command, signal *machine.Row) error {
 	}
 	// Only a type mismatch proves a change. Other decoding errors, such as from a type that validates itself, can also
 	// occur within one build.
-	if wrong := new(json.UnmarshalTypeError); sameType && errors.As(err, &wrong) && wrong.Type.Kind() != reflect.Interface {
+	var typeErr *json.UnmarshalTypeError
+	if sameType && errors.As(err, &typeErr) && typeErr.Type.Kind() != reflect.Interface {
 		return r.unreadable(cmd.place, cmd.result, err)
 	}
 	return r.checkFields(cmd, d)
@@ -204,7 +209,8 @@ func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
 	before := strings.Split(fields, ",")
 	wasRead := func(m exactjson.Member) bool { return slices.Contains(before, strings.ToLower(m.String())) }
 	isNew := func(m exactjson.Member) bool { return !wasRead(m) || slices.Contains(d.Unread, m) }
-	if fields != fieldsOf(cmd.result) && slices.ContainsFunc(d.Unread, wasRead) && slices.ContainsFunc(d.Unset, isNew) {
+	typeChanged := fields != fieldsOf(cmd.result)
+	if typeChanged && slices.ContainsFunc(d.Unread, wasRead) && slices.ContainsFunc(d.Unset, isNew) {
 		return changed
 	}
 	if !known || d.LooksRenamed() {
@@ -212,7 +218,8 @@ func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
 	}
 	if !known && d.LooksRenamed() {
 		// An earlier release logged the wait without its fields, so the code may or may not have changed.
-		r.suspect, cmd.suspect = changed, true
+		r.suspect = changed
+		cmd.suspect = true
 	}
 	return nil
 }
@@ -224,11 +231,13 @@ func (r *run) noteReading(cmd *command) {
 		return
 	}
 	out := cmd.row.Output.(map[string]any)
-	if d, err := r.e.diff(r.inst.ID, history.Value(cmd.row), cmd.result); err != nil {
+	d, err := r.e.diff(r.inst.ID, history.Value(cmd.row), cmd.result)
+	switch {
+	case err != nil:
 		out[keyUnreadable] = true
-	} else if cmd.signal != "" {
+	case cmd.signal != "":
 		out[keyFields] = fieldsOf(cmd.result)
-	} else if len(d.Unread) > 0 || exactjson.HasLossy(cmd.result) {
+	case len(d.Unread) > 0 || exactjson.HasLossy(cmd.result):
 		out[keyWriteOnly] = unreadMembers(d)
 	}
 	if r.Log().Takes(out) != nil {

@@ -21,17 +21,22 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 	if err := r.fillInbox(ctx); err != nil {
 		return end, 0, err
 	}
-	var first, receiver *command
+
+	// Find the timer or wait that is due first.
+	var first *command
 	for _, cmd := range r.open {
 		if !cmd.due.IsZero() && (first == nil || cmd.due.Before(first.due)) {
 			first = cmd
 		}
 	}
 	expired := first != nil && !first.due.After(now)
+
+	// Find the oldest wait that has a signal. Skip signals that were sent after the expiry.
+	var receiver *command
 	var s *machine.Row
 	for _, cmd := range r.open {
 		next := r.nextSignal(cmd)
-		if next == nil || expired && cameAfter(next, first) {
+		if next == nil || (expired && cameAfter(next, first)) {
 			continue
 		}
 		if receiver == nil || history.Begun(cmd.row) < history.Begun(receiver.row) {
@@ -39,6 +44,7 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 			s = next
 		}
 	}
+
 	switch {
 	case receiver != nil:
 		r.inbox[s.Name] = r.inbox[s.Name][1:]
@@ -50,8 +56,9 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 		return end, min(time.Until(first.due), maxWait), nil
 	}
 	end = completion{command: first, value: "null", status: machine.Succeeded}
-	if len(first.awaited) > 0 {
-		end.status, end.failure = machine.Failed, &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
+	if len(first.awaited) > 0 { // An expired timer succeeds, but an expired wait fails.
+		end.status = machine.Failed
+		end.failure = &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
 	}
 	return end, 0, nil
 }
@@ -59,7 +66,11 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 // nextSignal returns the oldest signal in the inbox that would end a wait, or nil.
 func (r *run) nextSignal(cmd *command) (next *machine.Row) {
 	for _, awaited := range cmd.awaited {
-		if queue := r.inbox[awaited.name]; len(queue) > 0 && (next == nil || sentAt(queue[0]).Before(sentAt(next))) {
+		queue := r.inbox[awaited.name]
+		if len(queue) == 0 {
+			continue
+		}
+		if next == nil || sentAt(queue[0]).Before(sentAt(next)) {
 			next = queue[0]
 		}
 	}
@@ -104,7 +115,8 @@ func (r *run) fillInbox(ctx context.Context) error {
 	seen := map[string]bool{}
 	for _, row := range rows { // The store may return extra rows, because MySQL compares names without regard to case.
 		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] {
-			r.inbox[row.Name], seen[row.ID] = append(r.inbox[row.Name], row), true
+			r.inbox[row.Name] = append(r.inbox[row.Name], row)
+			seen[row.ID] = true
 		}
 	}
 	return err

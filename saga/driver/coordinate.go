@@ -51,7 +51,8 @@ func rootID(i *machine.Instance) string {
 	if i.ParentID == "" {
 		return i.ID
 	}
-	return i.ParentID[:max(strings.LastIndexByte(i.ParentID, ':'), 0)]
+	rowIDStart := max(strings.LastIndexByte(i.ParentID, ':'), 0)
+	return i.ParentID[:rowIDStart]
 }
 
 // RowID returns the id for a log row that has no branch at the coordinator. The ids ascend, and are unique within an
@@ -60,8 +61,9 @@ func rootID(i *machine.Instance) string {
 // An id has the current time in milliseconds in its high bits, and a counter in its low bits.
 func (d *Driver) RowID() string {
 	const counterBits = 21
-	n := d.rows.Add(1) & (1<<counterBits - 1)
-	return strconv.FormatUint(uint64(time.Now().UnixMilli())<<counterBits|n, 10)
+	count := d.rows.Add(1) & (1<<counterBits - 1)
+	millis := uint64(time.Now().UnixMilli())
+	return strconv.FormatUint(millis<<counterBits|count, 10)
 }
 
 // Transaction is a Driver bound to one saga instance. An engine uses it to register the instance's branches, write its
@@ -118,9 +120,13 @@ func (d *Driver) pauseIfUnavailable(err error) bool {
 // returns a RowID too, and the saga continues.
 func (t Transaction) Branch(ctx context.Context, state, data string) (string, error) {
 	life := t.Life(t.XID)
-	if !t.hasBranches() || t.branchesPaused() || life != nil && life.atMaxBranches.Load() {
+	if !t.hasBranches() || t.branchesPaused() {
 		return t.RowID(), nil
 	}
+	if life != nil && life.atMaxBranches.Load() {
+		return t.RowID(), nil
+	}
+
 	id, err := t.Coordinator.RegisterBranch(ctx, rm.Registration{
 		XID: t.XID, Type: protocol.TypeSaga, ResourceID: t.Machine + "#" + state,
 		ApplicationData: data, RequestKey: sagalog.NewID(time.Now()),
@@ -204,7 +210,8 @@ func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Du
 // the branch id.
 func (t Transaction) reportBranch(ctx context.Context, r, first *machine.Row) {
 	status := branchStatus(r)
-	if status == protocol.BranchPhaseTwoCommitted && !t.ReportSuccess && r.RetriedFor == "" && r.Failure == nil {
+	neverFailed := r.RetriedFor == "" && r.Failure == nil
+	if status == protocol.BranchPhaseTwoCommitted && !t.ReportSuccess && neverFailed {
 		// A success needs no report, unless an earlier failure was reported for the branch.
 		return
 	}
@@ -221,7 +228,10 @@ func (t Transaction) ReportCorrected(ctx context.Context, r *machine.Row) {
 // report sends the status of a branch to the coordinator. Branches only show progress, so an error is merely logged.
 func (t Transaction) report(ctx context.Context, branch, state string, status protocol.BranchStatus) {
 	id, err := strconv.ParseInt(branch, 10, 64)
-	if err != nil || t.branchesPaused() { // The row was begun without a coordinator, or the coordinator is unavailable.
+	if err != nil { // The row was begun without a coordinator.
+		return
+	}
+	if t.branchesPaused() { // The coordinator is unavailable.
 		return
 	}
 	err = t.Coordinator.ReportBranch(ctx, rm.Report{Status: status,

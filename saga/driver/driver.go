@@ -99,8 +99,16 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Driver{Config: cfg, settles: settles, definitions: map[string]sagalog.Definition{}, running: map[string]*Life{},
-		refused: map[string]error{}, idle: map[string]time.Time{}, releasing: make(chan struct{}, 1), park: make(chan struct{})}
+	d := &Driver{
+		Config:      cfg,
+		settles:     settles,
+		definitions: map[string]sagalog.Definition{},
+		running:     map[string]*Life{},
+		refused:     map[string]error{},
+		idle:        map[string]time.Time{},
+		releasing:   make(chan struct{}, 1),
+		park:        make(chan struct{}),
+	}
 	if store, ok := d.Store.(sagalog.Releaser); ok {
 		store.AdoptExcept(d.hasRefused)
 	}
@@ -118,7 +126,8 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 
 	// Wait for the next millisecond. Row ids contain the time, and a driver that has just closed may have used ids of
 	// this millisecond in the sagas that this driver will continue.
-	for opened := time.Now().UnixMilli(); time.Now().UnixMilli() == opened; {
+	opened := time.Now().UnixMilli()
+	for time.Now().UnixMilli() == opened {
 		if !Sleep(ctx, 100*time.Microsecond) {
 			return nil, context.Cause(ctx)
 		}
@@ -146,8 +155,13 @@ func (d *Driver) Close(ctx context.Context) error {
 		d.stopAdopting()
 	}
 	d.mu.Unlock()
+
+	// Let the running sagas finish for as long as ctx allows.
 	done := make(chan struct{})
-	go func() { defer close(done); d.work.Wait() }()
+	go func() {
+		defer close(done)
+		d.work.Wait()
+	}()
 	var err error
 	select {
 	case <-done:
@@ -213,11 +227,14 @@ func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx c
 			case <-ctx.Done():
 			}
 		}()
-		for more := true; more && Sleep(ctx, interval); {
+		for Sleep(ctx, interval) {
 			pause.Point(ctx, interval)
 			round, cancel := context.WithTimeout(ctx, maxRound)
-			more = f(round)
+			more := f(round)
 			cancel()
+			if !more {
+				return
+			}
 		}
 	})
 }

@@ -78,7 +78,8 @@ func (d *Driver) FailureOf(err error) *machine.Failure {
 	case errors.As(err, &known):
 		return known
 	case errors.As(err, &exception):
-		f.Class, f.Also = exception.Class, append(f.Also, exception.Also...)
+		f.Class = exception.Class
+		f.Also = append(f.Also, exception.Also...)
 		switch {
 		case exception.NotSent:
 			f.Network = machine.NotSent

@@ -111,24 +111,34 @@ func (d *Driver) forgetFinished(ctx context.Context) error {
 	idle := maps.Clone(d.idle)
 	d.mu.Unlock()
 	failed := d.failures.compensations.Items(d.Application)
-	instances, err := d.instances(ctx, slices.Concat(refused, failed, slices.Collect(maps.Keys(idle))))
+	ids := slices.Concat(refused, failed, slices.Collect(maps.Keys(idle)))
+	instances, err := d.instances(ctx, ids)
 	if err != nil {
 		return err
 	}
+
+	hasEnded := func(id string) bool { // A saga that is no longer in the log counts as ended.
+		i := instances[id]
+		return i == nil || !i.Live
+	}
 	for _, id := range refused {
-		if i := instances[id]; i == nil || !i.Live {
+		if hasEnded(id) {
 			d.forgetRefusal(ctx, id)
 		}
 	}
 	for _, id := range failed {
-		if i := instances[id]; i == nil || !i.Live && !compensationFailed(i.Compensation) {
+		i := instances[id]
+		stillFailed := i != nil && compensationFailed(i.Compensation)
+		if hasEnded(id) && !stillFailed {
 			d.failures.compensations.Done(ctx, d.Application, id)
 		}
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for id, held := range idle {
-		if i := instances[id]; (i == nil || !i.Live) && d.idle[id].Equal(held) {
+	for id, ownedAt := range idle {
+		// Keep an entry that has changed while the log was being read.
+		if hasEnded(id) && d.idle[id].Equal(ownedAt) {
 			delete(d.idle, id)
 		}
 	}

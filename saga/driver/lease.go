@@ -26,26 +26,31 @@ func (d *Driver) markOwned(i *machine.Instance) {
 // cannot run the saga, or is closing, the driver releases the saga to other nodes.
 func (d *Driver) endLife(id string, err error) {
 	transient := IsOutage(err) || errors.Is(err, sagalog.ErrFenced) || errors.Is(err, ErrClosed)
+
 	d.mu.Lock()
-	held := d.running[id].ownedAt
-	stopped := err != nil && !held.IsZero() && !errors.Is(err, ErrFault) && !errors.Is(err, sagalog.ErrTaken) &&
-		!errors.Is(err, sagalog.ErrNotFound)
-	if stopped {
-		d.idle[id] = held
+	ownedAt := d.running[id].ownedAt
+	// After these errors there is nothing left to run here: the saga has ended, has another run, or does not exist.
+	nothingToResume := errors.Is(err, ErrFault) || errors.Is(err, sagalog.ErrTaken) || errors.Is(err, sagalog.ErrNotFound)
+	stoppedWhileOwned := err != nil && !ownedAt.IsZero() && !nothingToResume
+	if stoppedWhileOwned {
+		d.idle[id] = ownedAt
 	}
-	refused := stopped && !transient
+	refused := stoppedWhileOwned && !transient
 	if refused {
 		d.refused[id] = err
 	}
 	d.mu.Unlock()
+
 	if refused {
 		d.failures.takeovers.Failed(context.Background(), d.Application, id,
 			"saga: this process cannot run a saga, and leaves it to others", "saga", id, "error", err)
 	}
-	if refused || stopped && d.isClosing() {
+	if refused || (stoppedWhileOwned && d.isClosing()) {
 		d.releaseIdle()
 	}
-	if l := d.dropLife(id); transient || err != nil && l.missed {
+
+	life := d.dropLife(id)
+	if transient || (err != nil && life.missed) {
 		d.needsRescan.Store(true)
 	}
 }

@@ -70,23 +70,30 @@ func OutageOf(err error) error {
 // Write makes a Batch durable exactly once: before a retry it checks whether the log already has it.
 func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 	id := b.Instance().ID
-	err := l.retry(ctx, id, func() error { return l.d.Store.Write(ctx, b) }, func() error {
+	write := func() error { return l.d.Store.Write(ctx, b) }
+	writeIfMissing := func() error {
 		log, err := l.d.Store.Load(ctx, id)
-		if errors.Is(err, sagalog.ErrNotFound) && b.Insert != nil {
-			err = nil
+		// If this batch inserts the instance, a missing instance only means that the batch was not written.
+		notInsertedYet := errors.Is(err, sagalog.ErrNotFound) && b.Insert != nil
+		if err != nil && !notInsertedYet {
+			return err
 		}
+		written, err := l.has(ctx, log, b)
 		if err != nil {
 			return err
 		}
-		if written, err := l.has(ctx, log, b); err != nil || written {
-			return err
+		if written {
+			return nil
 		}
-		return l.d.Store.Write(ctx, b)
-	})
-	if err == nil && b.Restart != nil {
+		return write()
+	}
+	if err := l.retry(ctx, id, write, writeIfMissing); err != nil {
+		return err
+	}
+	if b.Restart != nil {
 		l.d.markOwned(b.Restart)
 	}
-	return err
+	return nil
 }
 
 // wasWritten reports whether the log contains a batch whose write had an unknown outcome.
@@ -94,9 +101,14 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 // A restart is normally recognized by the instance's new Updated time. But two nodes that restart a saga in the same
 // millisecond write the same time, so for a restart wasWritten also checks that this node is the owner.
 func (l Log) has(ctx context.Context, log *machine.Log, b *machine.Batch) (bool, error) {
+	if !b.In(log) {
+		return false, nil
+	}
 	store, hasOwners := l.d.Store.(sagalog.Owner)
-	if !b.In(log) || !hasOwners || b.Restart == nil || b.Restart.ParentID != "" || b.Finish != nil {
-		return b.In(log), nil
+	// Only a top-level saga that has not ended has an owner.
+	makesOwner := b.Restart != nil && b.Restart.ParentID == "" && b.Finish == nil
+	if !hasOwners || !makesOwner {
+		return true, nil
 	}
 	return store.Owns(ctx, b.Restart.ID)
 }

@@ -66,7 +66,9 @@ func (d *Driver) SignalNotice(id string) []machine.Notice {
 	if d.board == nil || d.Life(id) != nil {
 		return nil
 	}
-	return []machine.Notice{{Kind: machine.Signalled, Instance: id, Tag: strconv.FormatUint(rand.Uint64()>>24, 36)}}
+	// The random tag, of 40 bits, distinguishes the notices of several signals to one saga.
+	tag := strconv.FormatUint(rand.Uint64()>>24, 36)
+	return []machine.Notice{{Kind: machine.Signalled, Instance: id, Tag: tag}}
 }
 
 // SignalsAreNoticed reports whether every signal sent since the given time came with a notice that this node could
@@ -159,8 +161,11 @@ func (o *overdueNotices) reconcile(ctx context.Context) bool {
 	var reports []report
 	err := o.d.Poll(ctx, "overdue notices", func() (err error) {
 		reports, err = o.settle(ctx)
-		if err != nil || time.Since(o.lastForgotten) < forgetInterval {
+		if err != nil {
 			return err
+		}
+		if time.Since(o.lastForgotten) < forgetInterval {
+			return nil
 		}
 		o.lastForgotten = time.Now()
 		return o.d.forgetFinished(ctx)
@@ -183,7 +188,8 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 	}
 	var retries []machine.Notice
 	for _, n := range overdue {
-		switch i := instances[n.Instance]; {
+		i := instances[n.Instance]
+		switch {
 		case i == nil, i.Live && n.Kind == machine.Unreported:
 			// The saga is gone, or was restarted and will write a new notice when it ends again.
 			obsolete = append(obsolete, n)
@@ -194,9 +200,11 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 		case n.Kind == machine.RetryUndo:
 			retries = append(retries, n)
 		case i.Live: // The saga is running, and its run will find the request to undo.
-		case n.Kind != machine.Unreported:
+		case n.Kind != machine.Unreported: // The notice is a request to undo a saga that has ended.
 			o.undo(ctx, i, n)
+		// Only Unreported notices of ended sagas reach the remaining cases.
 		case failedAfterSuccess(i, n) && time.Since(i.Ended) < maxRetryDelay:
+			// The report may start another attempt to undo the saga, and the last attempt has only just failed.
 		case o.mayReport(ctx, i):
 			r := reportOf(ctx, i, n)
 			r.retry = func() {
@@ -244,9 +252,11 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 			first = now
 		}
 		seen[n] = first
+		expired := n.Kind == machine.Signalled && now.Sub(first) > signalExpiry
+		superseded := (n.Kind == machine.Unreported && unreported[n.Instance]) ||
+			(n.Kind == machine.RetryUndo && retried[n.Instance])
 		switch {
-		case n.Kind == machine.Signalled && now.Sub(first) > signalExpiry, n.Kind == machine.Unreported && unreported[n.Instance],
-			n.Kind == machine.RetryUndo && retried[n.Instance]:
+		case expired, superseded:
 			obsolete = append(obsolete, n)
 		case known && n.Kind != machine.Signalled:
 			overdue = append(overdue, n)
@@ -286,8 +296,9 @@ func (o *overdueNotices) mayReport(ctx context.Context, i *machine.Instance) boo
 	if d.Coordinator == nil {
 		return false
 	}
-	of, err := d.Definition(ctx, i.MachineID)
-	return err == nil && of.Tenant == d.Tenant && of.App == d.Application || o.engines.CanRun(ctx, i.MachineID)
+	definition, err := d.Definition(ctx, i.MachineID)
+	isOwnSaga := err == nil && definition.Tenant == d.Tenant && definition.App == d.Application
+	return isOwnSaga || o.engines.CanRun(ctx, i.MachineID)
 }
 
 // undo carries out a request to undo a saga that ended before its run saw the request. It works in the background.

@@ -41,10 +41,11 @@ func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, e
 		return nil, err
 	}
 	log, definition, err := d.Load(ctx, id)
-	if err == nil {
-		err = d.checkReleased(ctx, log.Instance)
-	}
 	if err != nil {
+		d.endLife(id, err)
+		return nil, err
+	}
+	if err := d.checkReleased(ctx, log.Instance); err != nil {
 		d.endLife(id, err)
 		return nil, err
 	}
@@ -164,8 +165,10 @@ func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Re
 	id := log.Instance.ID
 	listed := log.Instance.Updated
 	log, definition, err := d.Load(life, id)
-	err = OutageOf(err)
-	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) {
+	if err != nil {
+		return d.giveUpRecovery(id, OutageOf(err))
+	}
+	if !log.Instance.Live || !log.Instance.Updated.Equal(listed) {
 		// The saga has ended since it was listed, or another engine has taken it.
 		d.dropLife(id)
 		if log.Instance.Live { // The log may still name this node as the saga's owner.
@@ -173,16 +176,10 @@ func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Re
 		}
 		return nil
 	}
-	var r *Run
-	if err == nil {
-		r, _, err = resume(life, log, definition)
-	}
+
+	r, _, err := resume(life, log, definition)
 	if r == nil {
-		d.endLife(id, err)
-		if errors.Is(err, sagalog.ErrTaken) {
-			return nil
-		}
-		return fmt.Errorf("saga %s is not recovered: %w", id, err)
+		return d.giveUpRecovery(id, err)
 	}
 	select {
 	case <-r.Settled:
@@ -193,6 +190,16 @@ func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Re
 		return nil
 	}
 	return r.err
+}
+
+// giveUpRecovery makes a saga inactive after err has kept it from being resumed, and returns the error for Recover. It
+// is not an error if another engine has taken the saga.
+func (d *Driver) giveUpRecovery(id string, err error) error {
+	d.endLife(id, err)
+	if errors.Is(err, sagalog.ErrTaken) {
+		return nil
+	}
+	return fmt.Errorf("saga %s is not recovered: %w", id, err)
 }
 
 // rejoin lets this node work again after another node has considered it dead and fenced it off. It stops all logged
@@ -209,11 +216,11 @@ func (d *Driver) rejoin(ctx context.Context) error {
 		}
 	}
 	d.mu.Unlock()
-	err := store.Return(ctx)
-	if err == nil {
-		d.Logger.Warn("saga: this engine was considered dead; it continues the sagas that no other engine has taken over")
+	if err := store.Return(ctx); err != nil {
+		return err
 	}
-	return err
+	d.Logger.Warn("saga: this engine was considered dead; it continues the sagas that no other engine has taken over")
+	return nil
 }
 
 // adoptInterval is how often a driver looks for sagas of nodes that have died.
@@ -239,7 +246,10 @@ func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 			}
 			track(ctx, d.failures.log, d.Application, searchTask, err)
 			if len(logs) > 0 { // Recover in another goroutine: some sagas may take long, and more nodes may die meanwhile.
-				d.work.Go(func() { track(ctx, d.failures.takeovers, d.Application, "recovery", d.recoverAll(ctx, logs, resume)) })
+				d.work.Go(func() {
+					err := d.recoverAll(ctx, logs, resume)
+					track(ctx, d.failures.takeovers, d.Application, "recovery", err)
+				})
 			}
 		}
 	})

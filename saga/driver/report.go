@@ -63,7 +63,9 @@ func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool
 
 // reportEnd reports the end of a saga after b, the batch that contains the end, was written.
 func (t Transaction) reportEnd(ctx context.Context, b *machine.Batch) {
-	r := reportOf(ctx, b.Finish, slices.DeleteFunc(slices.Clone(b.Post), func(n machine.Notice) bool { return n.Kind != machine.Unreported })...)
+	isOtherKind := func(n machine.Notice) bool { return n.Kind != machine.Unreported }
+	notices := slices.DeleteFunc(slices.Clone(b.Post), isOtherKind)
+	r := reportOf(ctx, b.Finish, notices...)
 	if len(r.notices) > 0 {
 		// The notice guarantees a retry, so the saga's caller need not wait long for an unavailable coordinator.
 		var cancel context.CancelFunc
@@ -129,11 +131,7 @@ func (d *Driver) abandon(ctx context.Context, id string, known bool) {
 // send makes one attempt to deliver a report, and returns whether the coordinator has acknowledged it. A failed report
 // that has no notice in the log is queued in memory for a retry.
 func (d *Driver) send(ctx context.Context, r report) bool {
-	_, err := d.Coordinator.Report(txlabel.Cause.With(ctx, r.cause), r.xid, r.status)
-	leavesRetry := false
-	if err == nil {
-		leavesRetry, err = d.leavesRetry(ctx, r)
-	}
+	leavesRetry, err := d.callCoordinator(ctx, r)
 	if err != nil {
 		d.failures.reports.Failed(ctx, d.Application, r.xid, "saga: the coordinator was not told of the end; trying again",
 			"saga", r.xid, "business_key", r.businessKey, "error", err)
@@ -150,6 +148,15 @@ func (d *Driver) send(ctx context.Context, r report) bool {
 		r.retry()
 	}
 	return true
+}
+
+// callCoordinator makes the calls of one attempt to send a report. It reports whether the coordinator leaves the
+// retries of a failed compensation to the nodes.
+func (d *Driver) callCoordinator(ctx context.Context, r report) (bool, error) {
+	if _, err := d.Coordinator.Report(txlabel.Cause.With(ctx, r.cause), r.xid, r.status); err != nil {
+		return false, err
+	}
+	return d.leavesRetry(ctx, r)
 }
 
 // acknowledge stops the retries of a report, and queues its notices for removal.
@@ -185,8 +192,10 @@ const maxFailedReports = 3
 func (d *Driver) resend(ctx context.Context, all []report) {
 	slices.SortFunc(all, func(a, b report) int { return cmp.Compare(a.xid, b.xid) })
 	d.reports.mu.Lock()
-	next := max(slices.IndexFunc(all, func(r report) bool { return r.xid > d.reports.last }), 0)
+	next := slices.IndexFunc(all, func(r report) bool { return r.xid > d.reports.last })
 	d.reports.mu.Unlock()
+	next = max(next, 0) // If no XID is greater, start from the beginning.
+
 	failed := 0
 	for _, r := range slices.Concat(all[next:], all[:next]) {
 		d.reports.mu.Lock()

@@ -32,7 +32,8 @@ const (
 // retriesWithoutCoordinator reports whether an ending saga has a failed compensation that the nodes must retry because
 // there is no coordinator.
 func (d *Driver) retriesWithoutCoordinator(i *machine.Instance) bool {
-	return d.settles && d.Coordinator == nil && compensationFailed(i.Compensation) && !(d.CompensateOnce && i.Status == machine.Succeeded)
+	attemptsOnlyOnce := d.CompensateOnce && i.Status == machine.Succeeded
+	return d.settles && d.Coordinator == nil && compensationFailed(i.Compensation) && !attemptsOnlyOnce
 }
 
 // statusReader is an optional extension of Coordinator that queries the status of a transaction. The response to Report
@@ -91,9 +92,16 @@ func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice,
 // process can run the saga. If too many attempts are in progress, it leaves the saga to a later round.
 func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	d := o.d
-	if o.followUps == nil || i.Live || time.Since(i.Ended) < firstRetryDelay || d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
+	if o.followUps == nil {
 		return
 	}
+	if i.Live || time.Since(i.Ended) < firstRetryDelay {
+		return // The saga is running, or has only just ended.
+	}
+	if d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
+		return // The saga is already active here, or this process lacks its code.
+	}
+
 	select {
 	case o.retrying <- struct{}{}:
 	default:
@@ -103,10 +111,14 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 		defer func() { <-o.retrying }()
 		ctx := context.WithoutCancel(ctx) // The attempt may last longer than this round.
 		log, _, err := d.Log().Load(ctx, i.ID)
-		if err != nil || log.Instance.Live || !log.Instance.Updated.Equal(i.Updated) {
+		if err != nil {
 			return // A later round looks at the saga again.
 		}
-		switch due, failed := nextRetry(log); {
+		if log.Instance.Live || !log.Instance.Updated.Equal(i.Updated) {
+			return // The saga was restarted since it was listed. A later round looks at it again.
+		}
+		due, failed := nextRetry(log)
+		switch {
 		case !failed: // The compensation has succeeded meanwhile, or has stopped at a state that has no compensation.
 			d.RemoveLater(notice)
 		case !time.Now().Before(due):
@@ -135,9 +147,13 @@ func nextRetry(log *machine.Log) (due time.Time, failed bool) {
 			}
 		}
 	}
-	if i := log.Instance; len(attempts) == 0 {
-		progressed := slices.ContainsFunc(log.Rows, func(r *machine.Row) bool { return r.IsCompensation() && !r.Ended.Before(i.Updated) })
-		return due, progressed && compensationFailed(i.Compensation)
+
+	if len(attempts) == 0 {
+		i := log.Instance
+		progressed := slices.ContainsFunc(log.Rows, func(r *machine.Row) bool {
+			return r.IsCompensation() && !r.Ended.Before(i.Updated) // The compensation ended in the latest run.
+		})
+		return time.Time{}, progressed && compensationFailed(i.Compensation)
 	}
 	most := slices.Max(slices.Collect(maps.Values(attempts)))
 	return last.Add(backoff.Delay(most-1, firstRetryDelay, maxRetryDelay)), true

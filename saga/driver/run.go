@@ -123,11 +123,15 @@ func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error 
 	}
 	d.markOwned(b.Instance())
 	err := d.Store.Write(ctx, b)
-	if err != nil && ctx.Err() != nil && !isPermanent(err) && !sqlerr.IsAny(err, sagalog.ErrNotWritten, sagalog.ErrUnanswered) {
+	if err == nil {
+		return nil
+	}
+	alreadyClassified := isPermanent(err) || sqlerr.IsAny(err, sagalog.ErrNotWritten, sagalog.ErrUnanswered)
+	if ctx.Err() != nil && !alreadyClassified {
 		// A custom store's write was cancelled, and may have taken effect.
 		err = fmt.Errorf("%w: %w", sagalog.ErrUnanswered, err)
 	}
-	if err != nil && !errors.Is(err, sagalog.ErrUnanswered) {
+	if !errors.Is(err, sagalog.ErrUnanswered) {
 		d.abandon(ctx, b.Instance().ID, known)
 		d.dropLife(b.Instance().ID)
 	}

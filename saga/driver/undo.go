@@ -47,9 +47,13 @@ func (d *Driver) RequestUndo(ctx context.Context, i *machine.Instance, kind mach
 		if !errors.Is(err, sagalog.ErrTaken) {
 			return stored, err
 		}
+		// The instance has changed since it was read. Read it again, and retry if it has been restarted.
 		log, err := d.Store.Load(ctx, i.ID)
-		if err != nil || log.Instance.Updated.Equal(i.Updated) {
+		if err != nil {
 			return false, err
+		}
+		if log.Instance.Updated.Equal(i.Updated) {
+			return false, nil
 		}
 		i = log.Instance
 	}

@@ -29,9 +29,13 @@ const (
 
 // AwaitEnd waits until the log shows that a saga has ended, whichever node runs it.
 func (d *Driver) AwaitEnd(ctx context.Context, id string) error {
-	for n := 0; d.mayHaveEnded(ctx, id, n); n++ {
-		if i, err := d.Instance(ctx, id); err != nil || !i.Live {
+	for reads := 0; d.mayHaveEnded(ctx, id, reads); reads++ {
+		i, err := d.Instance(ctx, id)
+		if err != nil {
 			return err
+		}
+		if !i.Live {
+			return nil
 		}
 	}
 	return fmt.Errorf("saga %s goes on: %w", id, context.Cause(ctx))
@@ -88,8 +92,9 @@ func (d *Driver) pollEnds(ctx context.Context) {
 		w.mu.Lock()
 		waiters := maps.Clone(w.waiters)
 		w.mu.Unlock()
-		read, cancel := context.WithTimeout(ctx, stallAfter)
-		instances, _ := d.instances(read, slices.Compact(slices.Sorted(maps.Values(waiters))))
+		readCtx, cancel := context.WithTimeout(ctx, stallAfter)
+		distinctIDs := slices.Compact(slices.Sorted(maps.Values(waiters)))
+		instances, _ := d.instances(readCtx, distinctIDs)
 		cancel()
 		for wake, id := range waiters {
 			if i := instances[id]; i != nil && i.Live {

@@ -27,23 +27,27 @@ func TestTranscripts(t *testing.T) {
 				var out strings.Builder
 				for _, line := range strings.Split(d.Input, "\n") {
 					e, err := expression.Parse(line)
-					var v any
-					if err == nil && e.Kind == expression.Evaluated {
-						v, err = e.Eval(root)
-					} else if err == nil {
-						v = fmt.Sprintf("kind %d of %s", e.Kind, e.Argument)
+					if err != nil {
+						show(&out, nil, err)
+						continue
 					}
+					if e.Kind != expression.Evaluated {
+						show(&out, fmt.Sprintf("kind %d of %s", e.Kind, e.Argument), nil)
+						continue
+					}
+					v, err := e.Eval(root)
 					show(&out, v, err)
 				}
 				return out.String()
 			case "script":
-				s, err := expression.ParseScript(d.Input)
-				var v any
-				if err == nil {
-					variables, _ := root.(map[string]any)
-					v, err = s.Run(variables)
-				}
 				var out strings.Builder
+				s, err := expression.ParseScript(d.Input)
+				if err != nil {
+					show(&out, nil, err)
+					return out.String()
+				}
+				variables, _ := root.(map[string]any)
+				v, err := s.Run(variables)
 				show(&out, v, err)
 				return out.String()
 			}

@@ -53,7 +53,9 @@ func valueOrText(name string, f func(a []any) (any, error)) func(a []any) (any, 
 			}
 		}
 		v, err := f(values)
-		if _, computed := err.(nonFinite); err != nil && !computed {
+		// A nonFinite error carries a result, so it does not count as a failure here.
+		_, hasResult := err.(nonFinite)
+		if err != nil && !hasResult {
 			if v, err := f(texts); err == nil {
 				return v, nil
 			}

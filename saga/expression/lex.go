@@ -99,7 +99,8 @@ func (l *lexer) space() (line bool, err error) {
 
 // syntaxError returns a syntax error at the given byte offset.
 func (l *lexer) bad(at int, format string, args ...any) error {
-	return fmt.Errorf("%q, character %d: %s", l.source, utf8.RuneCountInString(l.source[:at])+1, fmt.Sprintf(format, args...))
+	column := utf8.RuneCountInString(l.source[:at]) + 1
+	return fmt.Errorf("%q, character %d: %s", l.source, column, fmt.Sprintf(format, args...))
 }
 
 // next reads the token that begins at the current position.
@@ -147,49 +148,62 @@ func (l *lexer) signs() []string {
 func (l *lexer) number() (token, error) {
 	start := l.at
 	s := l.source
-	digits := func() {
-		for l.at < len(s) && s[l.at] >= '0' && s[l.at] <= '9' {
-			l.at++
-		}
-	}
 	t := token{kind: number, offset: start}
-	hexadecimal := len(s) > start+1 && s[start] == '0' && s[start+1]|0x20 == 'x'
+	hexadecimal := len(s) > start+1 && s[start] == '0' && s[start+1]|lowerCaseBit == 'x'
 	if hexadecimal {
-		l.at += 2
+		l.at += len("0x")
 		for l.at < len(s) && strings.IndexByte("0123456789abcdefABCDEF", s[l.at]) >= 0 {
 			l.at++
 		}
 	} else {
-		digits()
-		if l.at+1 < len(s) && s[l.at] == '.' && s[l.at+1] >= '0' && s[l.at+1] <= '9' {
+		l.skipDigits()
+		hasFraction := l.at+1 < len(s) && s[l.at] == '.' && isDigit(s[l.at+1])
+		if hasFraction {
 			l.at++
-			digits()
+			l.skipDigits()
 		}
-		l.exponent(digits)
+		l.exponent()
 	}
 	t.text = s[start:l.at]
-	if whole, err := strconv.ParseInt(t.text, 0, 64); err == nil && hexadecimal {
-		t.value = whole
-	} else if t.value = exactjson.Number(json.Number(t.text)); hexadecimal {
-		return t, l.bad(start, "%q is no number of 64 bits", t.text)
+
+	if hexadecimal {
+		integer, err := strconv.ParseInt(t.text, 0, 64)
+		if err != nil {
+			return t, l.bad(start, "%q is no number of 64 bits", t.text)
+		}
+		t.value = integer
+	} else {
+		t.value = exactjson.Number(json.Number(t.text))
 	}
 	return t, l.suffix(&t)
 }
 
-func (l *lexer) exponent(digits func()) {
+// lowerCaseBit is the bit that turns an upper-case ASCII letter into lower case.
+const lowerCaseBit = 0x20
+
+func isDigit(c byte) bool { return c >= '0' && c <= '9' }
+
+func (l *lexer) skipDigits() {
+	for l.at < len(l.source) && isDigit(l.source[l.at]) {
+		l.at++
+	}
+}
+
+// skipExponent skips an exponent such as e9 or E-3. It skips nothing if no digit follows the e and its sign.
+func (l *lexer) exponent() {
 	s := l.source
-	mark := l.at
-	if l.at == len(s) || s[l.at]|0x20 != 'e' {
+	start := l.at
+	if l.at == len(s) || s[l.at]|lowerCaseBit != 'e' {
 		return
 	}
 	l.at++
 	if l.at < len(s) && (s[l.at] == '+' || s[l.at] == '-') {
 		l.at++
 	}
-	before := l.at
-	digits()
-	if l.at == before {
-		l.at = mark
+	digitsStart := l.at
+	l.skipDigits()
+	if l.at == digitsStart {
+		l.at = start
 	}
 }
 
@@ -198,7 +212,7 @@ func (l *lexer) suffix(t *token) error {
 	if l.at == len(l.source) {
 		return nil
 	}
-	switch l.source[l.at] | 0x20 {
+	switch l.source[l.at] | lowerCaseBit {
 	case 'l':
 		l.at++
 	case 'f', 'd':
@@ -220,8 +234,9 @@ func (l *lexer) text(quote byte) (token, error) {
 	var b strings.Builder
 	for l.at++; l.at < len(l.source); l.at++ {
 		c := l.source[l.at]
+		isDoubled := l.at+1 < len(l.source) && l.source[l.at+1] == c
 		switch {
-		case c == quote && !l.groovy && l.at+1 < len(l.source) && l.source[l.at+1] == quote:
+		case c == quote && !l.groovy && isDoubled:
 			b.WriteByte(c)
 			l.at++
 		case c == quote:

@@ -15,12 +15,12 @@ func method(v any, name string, arguments []any) (any, error) {
 		return nil, fmt.Errorf("%s() of null; write ?.%s() if it may be missing", name, name)
 	}
 	c, ok := ofType(v)[name]
-	if field, isGetter := getter(name); !ok && isGetter && len(arguments) == 0 {
-		if m, isObject := v.(map[string]any); isObject {
+	if !ok {
+		field, isGetter := getter(name)
+		m, isMap := v.(map[string]any)
+		if isGetter && isMap && len(arguments) == 0 {
 			return m[field], nil
 		}
-	}
-	if !ok {
 		c, ok = ofAll(v)[name]
 	}
 	if !ok {
@@ -131,17 +131,21 @@ func ofObject(m map[string]any) map[string]call {
 func ofNumber(v any) map[string]call {
 	whole := call{0, 0, func([]any) (any, error) { return toInteger(v) }}
 	broken := call{0, 0, func([]any) (any, error) { return toFloat(v) }}
-	with := func(operator func(a []any) (any, error)) call { // with adapts an operator to a method of java.math.BigDecimal.
+	// withOperator adapts an operator to a method of java.math.BigDecimal.
+	withOperator := func(operator func(a []any) (any, error)) call {
 		return call{1, 1, func(a []any) (any, error) { return operator([]any{v, a[0]}) }}
 	}
 	return map[string]call{
-		"add": with(sum), "subtract": with(subtract), "multiply": with(multiply),
+		"add": withOperator(sum), "subtract": withOperator(subtract), "multiply": withOperator(multiply),
 		"abs":      {0, 0, func([]any) (any, error) { return absolute([]any{v}) }},
 		"negate":   {0, 0, func([]any) (any, error) { return subtract([]any{int64(0), v}) }},
 		"signum":   plainly(0, func([]any) any { return int64(compareNumbers(v, int64(0))) }),
 		"intValue": whole, "longValue": whole,
 		"doubleValue": broken, "floatValue": broken,
-		"compareTo": {1, 1, func(a []any) (any, error) { o, err := compare(v, a[0]); return int64(o), err }},
+		"compareTo": {1, 1, func(a []any) (any, error) {
+			order, err := compare(v, a[0])
+			return int64(order), err
+		}},
 	}
 }
 

@@ -19,7 +19,7 @@ type nonFinite struct {
 func orFloat(op func(a []any) (any, error), float func(x, y float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		v, err := op(a)
-		if err == nil || isInteger(a[0]) && isInteger(a[1]) {
+		if err == nil || (isInteger(a[0]) && isInteger(a[1])) {
 			return v, err
 		}
 		return nil, withFloat(err, a, float)
@@ -31,10 +31,14 @@ func orFloat(op func(a []any) (any, error), float func(x, y float64) float64) fu
 func withFloat(err error, a []any, float func(x, y float64) float64) error {
 	x, errX := toFloat(a[0])
 	y, errY := toFloat(a[1])
-	if f := float(x, y); errX == nil && errY == nil && !Finite([]any{x, y, f}) {
-		return nonFinite{err, f}
+	if errX != nil || errY != nil { // An operand is not a number that a float64 can hold.
+		return err
 	}
-	return err
+	f := float(x, y)
+	if Finite([]any{x, y, f}) {
+		return err
+	}
+	return nonFinite{err, f}
 }
 
 // tolerate replaces a nonFinite error with its floating-point value, so that the evaluation can continue. It remembers

@@ -24,6 +24,9 @@ import (
 // maxDigits limits the number of digits of an operand or result, both before and after the decimal point.
 const maxDigits = 1000
 
+// maxBits is the corresponding limit for the bits of an integer. A decimal digit needs less than four bits.
+const maxBits = 4 * maxDigits
+
 func isNumber(v any) bool {
 	switch v.(type) {
 	case int64, float64, json.Number:
@@ -35,7 +38,7 @@ func isNumber(v any) bool {
 func isInteger(v any) bool {
 	n, isText := v.(json.Number)
 	_, isInt := v.(int64)
-	return isInt || isText && !strings.ContainsAny(n.String(), ".eE")
+	return isInt || (isText && !strings.ContainsAny(n.String(), ".eE"))
 }
 
 // numberText formats a number. It returns "" for any other value.
@@ -71,7 +74,7 @@ func exact(v any) (*big.Rat, error) {
 // never an integer: 2 becomes 2.0.
 func result(r *big.Rat, whole bool) (any, error) {
 	places, _ := r.FloatPrec()
-	if places > maxDigits || r.Num().BitLen() > 4*maxDigits {
+	if places > maxDigits || r.Num().BitLen() > maxBits {
 		return nil, fmt.Errorf("the result has more than %d digits", maxDigits)
 	}
 	text := r.FloatString(places)
@@ -114,13 +117,14 @@ func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
 // non-finite operands.
 func arithmetic(sign string, whole func(a, b int64) (int64, bool), of func(z, a, b *big.Rat) *big.Rat, float func(a, b float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
-		if x, ok := a[0].(int64); ok {
-			if y, ok := a[1].(int64); ok {
-				if z, fits := whole(x, y); fits {
-					return z, nil
-				}
+		intX, xIsInt := a[0].(int64)
+		intY, yIsInt := a[1].(int64)
+		if xIsInt && yIsInt {
+			if z, fits := whole(intX, intY); fits {
+				return z, nil
 			}
 		}
+
 		x, y, err := operands(a, sign)
 		if err != nil {
 			return nil, withFloat(err, a, float)
@@ -139,21 +143,36 @@ func operands(a []any, sign string) (x, y *big.Rat, err error) {
 		return nil, nil, fmt.Errorf("%s %s %s: want numbers", Describe(a[0]), sign, Describe(a[1]))
 	}
 	x, err = exact(a[0])
-	if err == nil {
-		y, err = exact(a[1])
+	if err != nil {
+		return nil, nil, err
 	}
+	y, err = exact(a[1])
 	return x, y, err
 }
 
+// The operators +, - and * on numbers.
 var (
-	sum = arithmetic("+", func(a, b int64) (int64, bool) { c := a + b; return c, (c > a) == (b > 0) },
-		(*big.Rat).Add, func(a, b float64) float64 { return a + b })
-	subtract = arithmetic("-", func(a, b int64) (int64, bool) { c := a - b; return c, (c < a) == (b > 0) },
-		(*big.Rat).Sub, func(a, b float64) float64 { return a - b })
-	multiply = arithmetic("*", func(a, b int64) (int64, bool) {
-		return a * b, max(a, -a, b, -b) <= math.MaxInt32 && min(a, b) > math.MinInt32
-	}, (*big.Rat).Mul, func(a, b float64) float64 { return a * b })
+	sum      = arithmetic("+", addInts, (*big.Rat).Add, func(a, b float64) float64 { return a + b })
+	subtract = arithmetic("-", subtractInts, (*big.Rat).Sub, func(a, b float64) float64 { return a - b })
+	multiply = arithmetic("*", multiplyInts, (*big.Rat).Mul, func(a, b float64) float64 { return a * b })
 )
+
+// addInts returns a + b. Without an overflow, the sum is greater than a exactly if b is positive.
+func addInts(a, b int64) (c int64, fits bool) {
+	c = a + b
+	return c, (c > a) == (b > 0)
+}
+
+// subtractInts returns a - b. Without an overflow, the difference is less than a exactly if b is positive.
+func subtractInts(a, b int64) (c int64, fits bool) {
+	c = a - b
+	return c, (c < a) == (b > 0)
+}
+
+// multiplyInts returns a * b. The product is certain to fit only if both factors fit into 32 bits.
+func multiplyInts(a, b int64) (c int64, fits bool) {
+	return a * b, max(a, -a, b, -b) <= math.MaxInt32 && min(a, b) > math.MinInt32
+}
 
 // divide implements SpEL's division, which follows Java. The quotient of two integers is truncated. Any other quotient
 // has the precision of a float64, and is infinite if a nonzero number is divided by zero.
@@ -192,12 +211,16 @@ func quotient(a []any) (any, error) {
 	digitsX, placesX := countDigits(x)
 	digitsY, placesY := countDigits(y)
 	x.Quo(x, y)
-	if _, ends := x.FloatPrec(); !ends {
-		digits, _ := countDigits(new(big.Rat).SetInt(truncated(x).Num()))
+	if _, isFiniteDecimal := x.FloatPrec(); !isFiniteDecimal {
+		// integerDigits is the number of digits before the point. Below 1, it is zero or negative: -2 for 0.00333….
+		integerDigits, _ := countDigits(new(big.Rat).SetInt(truncated(x).Num()))
 		if x.Num().CmpAbs(x.Denom()) < 0 {
-			digits = -leadingZeros(x)
+			integerDigits = -leadingZeros(x)
 		}
-		places := min(max(digitsX, digitsY)+moreDigits-digits, max(placesX, placesY, leastPlaces))
+		// Round to the given number of significant digits, but to no more than maxPlaces digits after the point.
+		precision := max(digitsX, digitsY) + moreDigits
+		maxPlaces := max(placesX, placesY, leastPlaces)
+		places := min(precision-integerDigits, maxPlaces)
 		if _, ok := x.SetString(x.FloatString(places)); !ok {
 			return nil, fmt.Errorf("%s / %s is no number", Describe(a[0]), Describe(a[1]))
 		}
@@ -213,16 +236,19 @@ func quotient(a []any) (any, error) {
 // have a finite decimal form.
 func countDigits(r *big.Rat) (digits, places int) {
 	places, _ = r.FloatPrec()
-	text := strings.TrimLeft(strings.Replace(strings.TrimPrefix(r.FloatString(places), "-"), ".", "", 1), "0")
-	return max(len(text), 1), places
+	unsigned := strings.TrimPrefix(r.FloatString(places), "-")
+	significant := strings.TrimLeft(strings.Replace(unsigned, ".", "", 1), "0")
+	return max(len(significant), 1), places
 }
 
 // leadingZeros counts the zeros between the point and the first digit of a fraction.
 func leadingZeros(r *big.Rat) (n int) {
 	ten := big.NewRat(10, 1)
 	rest := new(big.Rat).Abs(r)
-	for rest.Mul(rest, ten); rest.Num().Cmp(rest.Denom()) < 0; rest.Mul(rest, ten) {
+	rest.Mul(rest, ten)
+	for rest.Num().Cmp(rest.Denom()) < 0 { // rest < 1
 		n++
+		rest.Mul(rest, ten)
 	}
 	return n
 }
@@ -253,14 +279,14 @@ func power(a []any) (any, error) {
 	}
 	if isInteger(a[0]) && isInteger(a[1]) && y.Sign() >= 0 {
 		resultBits := new(big.Int).Mul(big.NewInt(int64(x.Num().BitLen())), y.Num())
-		if !y.Num().IsInt64() || resultBits.Cmp(big.NewInt(4*maxDigits)) > 0 {
+		if !y.Num().IsInt64() || resultBits.Cmp(big.NewInt(maxBits)) > 0 {
 			return nil, withFloat(errors.New("the result of ^ is too large"), a, math.Pow)
 		}
 		return result(new(big.Rat).SetInt(new(big.Int).Exp(x.Num(), y.Num(), nil)), true)
 	}
-	f, _ := x.Float64()
-	g, _ := y.Float64()
-	f = math.Pow(f, g)
+	base, _ := x.Float64()
+	exponent, _ := y.Float64()
+	f := math.Pow(base, exponent)
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return nil, nonFinite{fmt.Errorf("%s ^ %s is no number", Describe(a[0]), Describe(a[1])), f}
 	}
@@ -270,11 +296,13 @@ func power(a []any) (any, error) {
 // integerPower implements SpEL's ^. It is like power, but two integers give an integer, so 2 ^ -1 is 0.
 func integerPower(a []any) (any, error) {
 	v, err := power(a)
-	f, isFloat := v.(float64)
-	if err != nil || !isFloat || !isInteger(a[0]) || !isInteger(a[1]) {
+	if err != nil {
 		return v, err
 	}
-	return int64(f), nil
+	if f, isFloat := v.(float64); isFloat && isInteger(a[0]) && isInteger(a[1]) {
+		return int64(f), nil
+	}
+	return v, nil
 }
 
 // rounded returns Math.ceil if up is true, and Math.floor otherwise. As in Java, the result is not of an integer type:

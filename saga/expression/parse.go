@@ -51,12 +51,11 @@ func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
 		case []any, map[string]any:
 			values[0] = in
 		default: // These are charged: a string must be scanned, and Plain copies slices and maps of other types.
-			err = s.evaluate([]node{constant(in)}, values)
+			if err := s.evaluate([]node{constant(in)}, values); err != nil {
+				return nil, err
+			}
 		}
-		if err == nil {
-			err = s.evaluate(arguments[1:], values[1:])
-		}
-		if err != nil {
+		if err := s.evaluate(arguments[1:], values[1:]); err != nil {
 			return nil, err
 		}
 		return f(values)
@@ -138,7 +137,8 @@ func (p *parser) want(s string) error {
 
 // bad returns a syntax error at the position of a token.
 func (p *parser) bad(at token, format string, args ...any) error {
-	return fmt.Errorf("%q, character %d: %s", p.source, utf8.RuneCountInString(p.source[:at.offset])+1, fmt.Sprintf(format, args...))
+	column := utf8.RuneCountInString(p.source[:at.offset]) + 1
+	return fmt.Errorf("%q, character %d: %s", p.source, column, fmt.Sprintf(format, args...))
 }
 
 // deeper increments the nesting depth, and fails if it exceeds maxNesting. The caller must decrement depth afterwards.
@@ -153,13 +153,16 @@ func (p *parser) deeper() error {
 // whole parses an expression that must span all remaining tokens.
 func (p *parser) whole() (node, error) {
 	n, err := p.expression()
-	if err == nil && p.is("=") {
-		err = p.bad(p.peek(), "an assignment is not allowed; did you mean \"==\"?")
+	if err != nil {
+		return n, err
 	}
-	if err == nil && p.peek().kind != end {
-		err = p.bad(p.peek(), "%s is not expected here", p.peek())
+	if p.is("=") {
+		return n, p.bad(p.peek(), "an assignment is not allowed; did you mean \"==\"?")
 	}
-	return n, err
+	if p.peek().kind != end {
+		return n, p.bad(p.peek(), "%s is not expected here", p.peek())
+	}
+	return n, nil
 }
 
 // expression parses an expression, including the operators a ?: b and a ? b : c, which have the lowest precedence.
@@ -183,15 +186,21 @@ func (p *parser) expression() (node, error) {
 	if !p.accept("?") {
 		return condition, nil
 	}
-	yes, err := p.expression()
-	if err == nil {
-		err = p.want(":")
-	}
+	yes, err := p.expressionBefore(":")
 	if err != nil {
 		return nil, err
 	}
 	no, err := p.expression()
 	return choice(p.truth(condition), yes, no), err
+}
+
+// expressionBefore parses an expression, and consumes the sign that must follow it.
+func (p *parser) expressionBefore(closing string) (node, error) {
+	n, err := p.expression()
+	if err != nil {
+		return n, err
+	}
+	return n, p.want(closing)
 }
 
 // truth converts a node to a condition. Groovy accepts any value as a condition, but SpEL requires a boolean.
@@ -216,20 +225,24 @@ func (p *parser) binary(level int) (node, error) {
 		return p.unary()
 	}
 	left, err := p.binary(level + 1)
-	for err == nil {
+	if err != nil {
+		return nil, err
+	}
+	for {
 		op, ok := p.operator(level)
 		if !ok {
-			break
+			return left, nil
 		}
-		var right node
-		right, err = p.binary(level + 1)
+		right, err := p.binary(level + 1)
+		if err != nil {
+			return nil, err
+		}
 		if op.compute != nil {
 			left = apply(op.sign, op.compute, left, right)
 		} else {
 			left = junction(p.truth(left), p.truth(right), op.sign == "||")
 		}
 	}
-	return left, err
 }
 
 func (p *parser) levels() [][]operator {
@@ -245,7 +258,9 @@ func (p *parser) operator(level int) (operator, bool) {
 		return operator{}, false
 	}
 	for _, op := range p.levels()[level] {
-		if op.sign != "" && p.is(op.sign) || op.word != "" && p.word(op.word) {
+		matchesSign := op.sign != "" && p.is(op.sign)
+		matchesWord := op.word != "" && p.word(op.word)
+		if matchesSign || matchesWord {
 			p.at++
 			return op, true
 		}
@@ -270,15 +285,21 @@ func (p *parser) unary() (node, error) {
 	case p.accept("+"):
 		return p.unary()
 	}
+
 	x, err := p.primary()
-	for err == nil {
+	if err != nil {
+		return nil, err
+	}
+	for {
 		var more bool
 		x, more, err = p.postfix(x)
+		if err != nil {
+			return nil, err
+		}
 		if !more {
-			break
+			return x, nil
 		}
 	}
-	return x, err
 }
 
 // postfix parses one property, method call, index or selection after the value x. If none follows, it returns x, and
@@ -351,14 +372,11 @@ func (p *parser) list(closing string) (items []node, err error) {
 func (p *parser) index(x node) (node, error) {
 	at := func(a []any) (any, error) { return index(a[0], a[1]) }
 	key := p.peek()
-	if !p.groovy && key.kind == name && p.tokens[p.at+1].text == "]" && p.tokens[p.at+1].kind == sign {
+	if !p.groovy && key.kind == name && p.secondIs("]") {
 		p.at += 2
 		return lookUp("[]", at, x, constant(key.text)), nil
 	}
-	k, err := p.expression()
-	if err == nil {
-		err = p.want("]")
-	}
+	k, err := p.expressionBefore("]")
 	return lookUp("[]", at, x, k), err
 }
 
@@ -366,10 +384,7 @@ func (p *parser) index(x node) (node, error) {
 // tokens in the brackets is charged to the work budget for each element.
 func (p *parser) selection(x node, form string) (node, error) {
 	begin := p.at
-	inner, err := p.expression()
-	if err == nil {
-		err = p.want("]")
-	}
+	inner, err := p.expressionBefore("]")
 	cost := p.at - begin
 	if form == ".![" {
 		return project(x, inner, cost), err
@@ -391,11 +406,7 @@ func (p *parser) primary() (node, error) {
 	}
 	switch token.text {
 	case "(":
-		inner, err := p.expression()
-		if err == nil {
-			err = p.want(")")
-		}
-		return inner, err
+		return p.expressionBefore(")")
 	case "#":
 		return p.variable()
 	case "[":
@@ -508,7 +519,8 @@ func (p *parser) collection(closing string) (node, error) {
 		if err != nil {
 			return nil, err
 		}
-		keys, items = append(keys, word), append(items, item)
+		keys = append(keys, word)
+		items = append(items, item)
 	}
 	return collect(keys, items), nil
 }
@@ -516,5 +528,11 @@ func (p *parser) collection(closing string) (node, error) {
 // keyed reports whether a key and a colon come next.
 func (p *parser) keyed() bool {
 	key := p.peek()
-	return (key.kind == name || key.kind == text) && p.tokens[p.at+1].kind == sign && p.tokens[p.at+1].text == ":"
+	return (key.kind == name || key.kind == text) && p.secondIs(":")
+}
+
+// secondIs reports whether the token after the next token is the sign s. The next token must not be the end.
+func (p *parser) secondIs(s string) bool {
+	second := p.tokens[p.at+1]
+	return second.kind == sign && second.text == s
 }

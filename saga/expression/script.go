@@ -89,8 +89,11 @@ func execute(body []statement, variables map[string]any, w *work) (result any, r
 				branch = s.yes
 			}
 			result, returned, err = execute(branch, variables, w)
-			if returned || err != nil {
+			if err != nil {
 				return result, returned, err
+			}
+			if returned {
+				return result, true, nil
 			}
 		default:
 			if s.variable != "" {
@@ -107,26 +110,38 @@ type scriptParser struct{ parser }
 // block parses statements up to the closing sign, or up to the end of the script if closing is empty.
 func (p *scriptParser) block(closing string) (body []statement, err error) {
 	for {
-		for p.accept(";") {
+		for p.accept(";") { // Skip empty statements.
 			continue
 		}
-		if closing != "" && p.accept(closing) || closing == "" && p.peek().kind == end {
+		if p.peek().kind == end {
+			if closing != "" {
+				return nil, p.bad(p.peek(), "want %q", closing)
+			}
 			return body, nil
 		}
-		if p.peek().kind == end {
-			return nil, p.bad(p.peek(), "want %q", closing)
+		if closing != "" && p.accept(closing) {
+			return body, nil
 		}
+
 		s, err := p.statement()
 		if err != nil {
 			return nil, err
 		}
 		body = append(body, s)
-		if !p.is(";") && !(closing != "" && p.is(closing)) && !p.peek().line && s.kind != "if" {
+
+		// Every statement except an if must be followed by a semicolon, a line break or the end of the block.
+		atBlockEnd := closing != "" && p.is(closing)
+		terminated := p.is(";") || atBlockEnd || p.peek().line
+		if !terminated && s.kind != "if" {
 			return nil, p.bad(p.peek(), "%s is not expected here", p.peek())
 		}
 	}
 }
 
+// unsupportedKeywords lists the Groovy keywords that must not begin a statement.
+var unsupportedKeywords = []string{"for", "while", "import", "class", "try", "switch"}
+
+// statement parses one statement.
 func (p *scriptParser) statement() (statement, error) {
 	p.depth++
 	defer func() { p.depth-- }()
@@ -150,7 +165,7 @@ func (p *scriptParser) statement() (statement, error) {
 		}
 		value, err := p.expression()
 		return statement{kind: "return", value: value}, err
-	case first.text == "for", first.text == "while", first.text == "import", first.text == "class", first.text == "try", first.text == "switch":
+	case slices.Contains(unsupportedKeywords, first.text):
 		return statement{}, p.bad(first, "%q is not supported in a script; write a service for it", first.text)
 	case first.text == "def" && following.kind == name:
 		p.take()
@@ -173,16 +188,15 @@ func (p *scriptParser) statement() (statement, error) {
 // ifStatement parses the rest of an if statement, after the keyword.
 func (p *scriptParser) conditional() (statement, error) {
 	s := statement{kind: "if"}
-	err := p.want("(")
-	if err == nil {
-		s.value, err = p.expression()
+	if err := p.want("("); err != nil {
+		return s, err
 	}
-	if err == nil {
-		err = p.want(")")
+	var err error
+	s.value, err = p.expressionBefore(")")
+	if err != nil {
+		return s, err
 	}
-	if err == nil {
-		s.yes, err = p.branch()
-	}
+	s.yes, err = p.branch()
 	if err != nil {
 		return s, err
 	}

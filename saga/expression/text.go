@@ -20,14 +20,14 @@ func ofText(s string) map[string]call {
 		"trim":             plainly(0, func([]any) any { return strings.TrimFunc(s, func(r rune) bool { return r <= ' ' }) }),
 		"toUpperCase":      plainly(0, func([]any) any { return strings.ToUpper(s) }),
 		"toLowerCase":      plainly(0, func([]any) any { return strings.ToLower(s) }),
-		"contains":         of(func(s, o string) any { return strings.Contains(s, o) }),
-		"startsWith":       of(func(s, o string) any { return strings.HasPrefix(s, o) }),
-		"endsWith":         of(func(s, o string) any { return strings.HasSuffix(s, o) }),
-		"indexOf":          of(func(s, o string) any { return unitAt(s, strings.Index(s, o)) }),
-		"lastIndexOf":      of(func(s, o string) any { return unitAt(s, strings.LastIndex(s, o)) }),
-		"concat":           of(func(s, o string) any { return s + o }),
-		"equalsIgnoreCase": of(func(s, o string) any { return strings.EqualFold(s, o) }),
-		"compareTo":        of(func(s, o string) any { return int64(strings.Compare(s, o)) }),
+		"contains":         of(func(s, other string) any { return strings.Contains(s, other) }),
+		"startsWith":       of(func(s, other string) any { return strings.HasPrefix(s, other) }),
+		"endsWith":         of(func(s, other string) any { return strings.HasSuffix(s, other) }),
+		"indexOf":          of(func(s, other string) any { return unitAt(s, strings.Index(s, other)) }),
+		"lastIndexOf":      of(func(s, other string) any { return unitAt(s, strings.LastIndex(s, other)) }),
+		"concat":           of(func(s, other string) any { return s + other }),
+		"equalsIgnoreCase": of(func(s, other string) any { return strings.EqualFold(s, other) }),
+		"compareTo":        of(func(s, other string) any { return int64(strings.Compare(s, other)) }),
 		"matches":          {1, 1, func(a []any) (any, error) { return matches([]any{s, a[0]}) }},
 		"split":            {1, 1, func(a []any) (any, error) { return splitText(s, Text(a[0])) }},
 		"replace":          plainly(2, func(a []any) any { return strings.ReplaceAll(s, Text(a[0]), Text(a[1])) }),
@@ -70,9 +70,9 @@ func substring(s []uint16, a []any) (any, error) {
 	from, ok := a[0].(int64)
 	to := int64(len(s))
 	if len(a) == 2 {
-		last, isNumber := a[1].(int64)
-		to = last
-		ok = ok && isNumber
+		var toIsInteger bool
+		to, toIsInteger = a[1].(int64)
+		ok = ok && toIsInteger
 	}
 	if !ok || from < 0 || to > int64(len(s)) || from > to {
 		return nil, fmt.Errorf("substring: bounds outside of a string of %d", len(s))

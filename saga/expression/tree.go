@@ -82,10 +82,13 @@ func choice(c condition, yes, no node) node {
 func junction(left, right condition, or bool) node {
 	return func(s *scope) (any, error) {
 		holds, err := left(s)
-		if err == nil && holds != or {
-			holds, err = right(s)
+		if err != nil {
+			return holds, err
 		}
-		return holds, err
+		if holds == or { // A true operand decides an ||, and a false operand decides an &&.
+			return holds, nil
+		}
+		return right(s)
 	}
 }
 
@@ -98,10 +101,13 @@ func isPresent(v any) bool { return v != nil && v != "" }
 func elvis(first, otherwise node, takes func(any) bool) node {
 	return func(s *scope) (any, error) {
 		v, err := first(s)
-		if err == nil && !takes(Plain(v)) {
-			return otherwise(s)
+		if err != nil {
+			return v, err
 		}
-		return v, err
+		if takes(Plain(v)) {
+			return v, nil
+		}
+		return otherwise(s)
 	}
 }
 
@@ -121,8 +127,11 @@ func each(s *scope, of node, cost int, do func(element any, inner *scope) (more 
 			return err
 		}
 		more, err := do(item, &scope{root: s.root, this: item, work: s.work})
-		if err != nil || !more {
+		if err != nil {
 			return err
+		}
+		if !more {
+			return nil
 		}
 	}
 	return nil
@@ -151,11 +160,14 @@ func pick(of node, c condition, form string, cost int) node {
 			if holds {
 				picked = append(picked, element)
 			}
-			return !holds || form != ".^[", err
+			foundFirst := holds && form == ".^["
+			return !foundFirst, err
 		})
 		switch {
-		case err != nil || form == ".?[":
+		case err != nil:
 			return picked, err
+		case form == ".?[":
+			return picked, nil
 		case len(picked) == 0:
 			return nil, nil
 		}
@@ -170,10 +182,10 @@ func collect(keys []string, items []node) node {
 		m := make(map[string]any, len(keys))
 		for i, item := range items {
 			v, err := item(s)
-			if err == nil {
-				err = s.work.spendDeep(v)
-			}
 			if err != nil {
+				return nil, err
+			}
+			if err := s.work.spendDeep(v); err != nil {
 				return nil, err
 			}
 			values[i] = v

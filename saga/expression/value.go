@@ -102,12 +102,13 @@ func Text(v any) string {
 
 // Describe returns a short description of a value for an error message, such as "a list of 3".
 func Describe(v any) string {
+	const maxBytes = 40
 	switch v := Plain(v).(type) {
 	case nil:
 		return "null"
 	case string:
-		if len(v) > 40 {
-			return strconv.Quote(clip.Bytes(v, 40)) + "…"
+		if len(v) > maxBytes {
+			return strconv.Quote(clip.Bytes(v, maxBytes)) + "…"
 		}
 		return strconv.Quote(v)
 	case []any:
@@ -115,8 +116,8 @@ func Describe(v any) string {
 	case map[string]any:
 		return fmt.Sprintf("an object of %d", len(v))
 	case json.Number:
-		if len(v) > 40 {
-			return string(v[:40]) + "…"
+		if len(v) > maxBytes {
+			return string(v[:maxBytes]) + "…"
 		}
 		return v.String()
 	case int64, float64, bool:
@@ -167,8 +168,9 @@ func index(v, key any) (any, error) {
 		return v[i], nil
 	case string:
 		i, ok := Plain(key).(int64)
-		if all := units(v); ok && i >= 0 && i < int64(len(all)) {
-			return string(utf16.Decode(all[i : i+1])), nil
+		codeUnits := units(v)
+		if ok && i >= 0 && i < int64(len(codeUnits)) {
+			return string(utf16.Decode(codeUnits[i : i+1])), nil
 		}
 	}
 	return nil, fmt.Errorf("[%s] of %s", Text(key), Describe(v))

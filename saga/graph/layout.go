@@ -37,11 +37,14 @@ type layout struct {
 	height float64
 }
 
+// Sizes and distances, in pixels.
 const (
 	boxWidth, boxHeight = 196, 46
 	gapX, gapY          = 56, 66
 	margin              = 28
 	bendWidth           = 14
+	// backLaneWidth is the room that each back edge needs at the right side of the image.
+	backLaneWidth = 24
 )
 
 // arrange computes the layout of a state machine. A state's layer is the length of the longest path to it from the
@@ -110,7 +113,8 @@ func (l *layout) rank(dot *node) {
 			out[e.from] = append(out[e.from], e)
 		}
 	}
-	onWay, done := map[*node]bool{}, map[*node]bool{}
+	onWay := map[*node]bool{}
+	done := map[*node]bool{}
 	var sorted []*node
 	var visit func(n *node)
 	visit = func(n *node) {
@@ -122,7 +126,8 @@ func (l *layout) rank(dot *node) {
 				visit(e.to)
 			}
 		}
-		onWay[n], done[n] = false, true
+		onWay[n] = false
+		done[n] = true
 		sorted = append(sorted, n)
 	}
 	visit(dot)
@@ -200,16 +205,18 @@ func (l *layout) neighbours() map[*node][]*node {
 func (l *layout) order() {
 	near := l.neighbours()
 	l.spread()
-	for round := range 8 {
+	const sweeps = 8
+	for sweep := range sweeps {
 		for i := range l.layers {
-			if round%2 == 1 {
+			if sweep%2 == 1 { // Sweep upwards.
 				i = len(l.layers) - 1 - i
 			}
 			middle := map[*node]float64{}
 			for _, n := range l.layers[i] {
 				middle[n] = average(n, near[n])
 			}
-			sort.SliceStable(l.layers[i], func(a, b int) bool { return middle[l.layers[i][a]] < middle[l.layers[i][b]] })
+			layer := l.layers[i]
+			sort.SliceStable(layer, func(a, b int) bool { return middle[layer[a]] < middle[layer[b]] })
 			l.spread()
 		}
 	}
@@ -246,7 +253,8 @@ func (l *layout) spread() {
 // the order within its layer allows, and then shifts all nodes inside the margins.
 func (l *layout) place() {
 	near := l.neighbours()
-	for range 30 {
+	const rounds = 30
+	for range rounds {
 		for _, layer := range l.layers {
 			for i, n := range layer {
 				want := average(n, near[n])
@@ -288,6 +296,6 @@ func (l *layout) place() {
 			backs++
 		}
 	}
-	l.width = right - left + 2*margin + float64(backs)*24
+	l.width = right - left + 2*margin + float64(backs)*backLaneWidth
 	l.height = y - gapY + margin
 }

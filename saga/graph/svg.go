@@ -3,6 +3,7 @@ package graph
 import (
 	"fmt"
 	"html"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -41,8 +42,10 @@ func SVG(m *statelang.Machine, p Progress) []byte {
 		}
 		d.runs[name] = append(d.runs[name], r)
 	}
+
 	const head = 44
-	width := max(d.width, 420)
+	const minWidth = 420
+	width := max(d.width, minWidth)
 	fmt.Fprintf(&d.b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %.0f %.0f" width="%.0f" height="%.0f" role="img" aria-label=%s>`,
 		width, d.height+head, width, d.height+head, quote("state machine "+m.Name))
 	d.b.WriteString("\n<style>" + style + "</style>\n<defs>")
@@ -113,7 +116,8 @@ func (d *drawing) node(n *node) {
 		return
 	}
 	s := n.state
-	class, note := "box", detail(s)
+	class := "box"
+	note := detail(s)
 	if s.ForCompensation {
 		class += " undo"
 	}
@@ -244,17 +248,18 @@ func (d *drawing) edge(e *edge, backs int) {
 		fmt.Fprintf(&d.b, "M%.1f %.1fL%.1f %.1f", e.from.x+side*e.from.w/2, e.from.y, e.to.x-side*e.to.w/2, e.to.y)
 	case e.back:
 		// Leave the box at the bottom, pass all boxes on the right, and enter the target from above.
-		x := d.width - float64(backs)*24
+		x := d.width - float64(backs)*backLaneWidth
 		above := e.to.y - e.to.h/2 - 24
 		fmt.Fprintf(&d.b, "M%.1f %.1fv20H%.1fV%.1fH%.1fV%.1f", e.from.x+24, e.from.y+edgeOf(e.from), x, above, e.to.x+24, e.to.y-edgeOf(e.to))
 	default:
-		at := [2]float64{e.from.x, e.from.y + e.from.h/2}
-		fmt.Fprintf(&d.b, "M%.1f %.1f", at[0], at[1])
-		for _, b := range append(append([]*node{}, e.bends...), e.to) {
-			to := [2]float64{b.x, b.y - b.h/2}
-			middle := (at[1] + to[1]) / 2
-			fmt.Fprintf(&d.b, "C%.1f %.1f %.1f %.1f %.1f %.1f", at[0], middle, to[0], middle, to[0], to[1])
-			at = to
+		// Draw a curve from the bottom of the box, through each bend, to the top of the target.
+		x, y := e.from.x, e.from.y+e.from.h/2
+		fmt.Fprintf(&d.b, "M%.1f %.1f", x, y)
+		for _, next := range append(slices.Clone(e.bends), e.to) {
+			nextX, nextY := next.x, next.y-next.h/2
+			middleY := (y + nextY) / 2
+			fmt.Fprintf(&d.b, "C%.1f %.1f %.1f %.1f %.1f %.1f", x, middleY, nextX, middleY, nextX, nextY)
+			x, y = nextX, nextY
 		}
 	}
 	d.b.WriteString("\"/>\n")
@@ -284,7 +289,8 @@ func (d *drawing) label(e *edge) {
 	text := clip.EllipsisRunes(e.label, 26)
 	x := e.from.x + (to.x-e.from.x)*0.5
 	y := (e.from.y+e.from.h/2)*0.5 + (to.y-to.h/2)*0.5
-	w := float64(utf8.RuneCountInString(text))*5.9 + 6
+	const charWidth, padding = 5.9, 6 // estimates, in pixels
+	w := float64(utf8.RuneCountInString(text))*charWidth + padding
 	fmt.Fprintf(&d.b, `<g><title>%s</title><rect class="label" x="%.1f" y="%.1f" width="%.1f" height="15"/><text class="small" x="%.1f" y="%.1f">%s</text></g>`,
 		html.EscapeString(e.label), x-w/2, y-9, w, x, y+2, html.EscapeString(text))
 	d.b.WriteByte('\n')

@@ -123,9 +123,13 @@ func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, met
 	out := dynamicpb.NewMessage(m.Output())
 	types := dynamicpb.NewTypes(i.files)
 	options := protojson.UnmarshalOptions{Resolver: types}
-	if err := options.Unmarshal(text, in); err != nil && (fallback == nil || options.Unmarshal(fallback, in) != nil) {
-		return nil, wrong(fmt.Errorf("%s: the input is no %s: %w", method, m.Input().FullName(), err))
+	if err := options.Unmarshal(text, in); err != nil {
+		fallbackMatches := fallback != nil && options.Unmarshal(fallback, in) == nil
+		if !fallbackMatches {
+			return nil, wrong(fmt.Errorf("%s: the input is no %s: %w", method, m.Input().FullName(), err))
+		}
 	}
+
 	var reached peer.Peer
 	if err := c.Invoke(ctx, method, proto.Message(in), proto.Message(out), grpc.Peer(&reached)); err != nil {
 		return nil, statusError(method, err, reached)
@@ -177,8 +181,14 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 	if c.XID != "" {
 		md.Set(xid.KeyBranchType, xid.TypeSaga)
 	}
-	for key, v := range map[string]string{xid.Key: c.XID, MetadataKey: c.Key, MetadataInstance: c.Instance,
-		MetadataState: c.State, MetadataCompensates: c.Compensates} {
+	fields := map[string]string{
+		xid.Key:             c.XID,
+		MetadataKey:         c.Key,
+		MetadataInstance:    c.Instance,
+		MetadataState:       c.State,
+		MetadataCompensates: c.Compensates,
+	}
+	for key, v := range fields {
 		if v != "" {
 			md.Set(key, v)
 		}
@@ -191,8 +201,9 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 // The exception is marked NotSent only if dialing has failed and no peer was reached. The status alone does not prove
 // that, because a service that was reached may pass on the dial error of another service.
 func statusError(method string, err error, reached peer.Peer) error {
+	const generalClass = "io.grpc.StatusRuntimeException"
 	s := status.Convert(err)
-	e := &saga.Exception{Class: "gRPC " + s.Code().String(), Also: []string{"io.grpc.StatusRuntimeException"}, Message: method + ": " + s.Message(), Cause: err}
+	e := &saga.Exception{Class: "gRPC " + s.Code().String(), Also: []string{generalClass}, Message: method + ": " + s.Message(), Cause: err}
 	switch s.Code() {
 	case codes.Unavailable:
 		e.NotSent = reached.Addr == nil && strings.Contains(s.Message(), "while dialing")
@@ -203,7 +214,7 @@ func statusError(method string, err error, reached peer.Peer) error {
 		if strings.HasPrefix(s.Message(), "grpc: ") {
 			// gRPC itself has rejected a message as too long. It may be the response to a successful call, so this must
 			// not look like a refusal by the service.
-			e.Class = e.Also[0]
+			e.Class = generalClass
 			e.Also = nil
 			e.NoAnswer = true
 		}

@@ -68,7 +68,9 @@ func number(v any) any {
 // is needed if the value is meant for a field of the type string. withTexts returns nil if no value of the input
 // arrived as text.
 func withTexts(ctx context.Context, input []any) []byte {
-	_, view := fromtext.Split(fromtext.Join(input, fromtext.FromContext(ctx).Input))
+	// Join marks the values that arrived as text, and Split then returns a view of the input that has their texts.
+	marked := fromtext.Join(input, fromtext.FromContext(ctx).Input)
+	_, view := fromtext.Split(marked)
 	if view == nil {
 		return nil
 	}

@@ -194,13 +194,16 @@ func (h *History) Began(r *machine.Row) {
 // has not reached the end of the log.
 func (h *History) Visit(p Place) (*machine.Row, error) {
 	r := h.at[p.Path]
-	if r != nil && PlaceOf(r) != p {
-		return nil, &Difference{PlaceOf(r), p}
+	if r == nil {
+		if h.Behind() {
+			return nil, &Difference{Logged: PlaceOf(h.ahead()), Found: p}
+		}
+		return nil, nil
 	}
-	if r == nil && h.Behind() {
-		return nil, &Difference{PlaceOf(h.ahead()), p}
+	if PlaceOf(r) != p {
+		return nil, &Difference{Logged: PlaceOf(r), Found: p}
 	}
-	if r != nil && !h.visited[r] {
+	if !h.visited[r] {
 		h.visited[r] = true
 		h.unvisited--
 	}
@@ -234,11 +237,16 @@ func (h *History) NextEnds() ([]*machine.Row, error) {
 		return nil, nil
 	}
 	if r := h.ends[0]; !h.visited[r] {
-		return nil, &Difference{PlaceOf(r), Place{}}
+		return nil, &Difference{Logged: PlaceOf(r)}
 	}
 	n := 1
-	for Kind(h.ends[0].Type) == Version && n < len(h.ends) && Kind(h.ends[n].Type) == Version && h.visited[h.ends[n]] {
-		n++
+	if Kind(h.ends[0].Type) == Version {
+		for _, r := range h.ends[1:] {
+			if Kind(r.Type) != Version || !h.visited[r] {
+				break
+			}
+			n++
+		}
 	}
 	next := h.ends[:n]
 	h.ends = h.ends[n:]
@@ -250,7 +258,7 @@ func (h *History) Complete() error {
 	if !h.Behind() {
 		return nil
 	}
-	return &Difference{PlaceOf(h.ahead()), Place{}}
+	return &Difference{Logged: PlaceOf(h.ahead())}
 }
 
 // NextSignal returns the oldest undelivered signal with the given name, or nil.
@@ -263,12 +271,18 @@ func NextSignal(rows []*machine.Row, name string) *machine.Row {
 	return nil
 }
 
+// isStepOrChild reports whether a row records a step or a nested saga, and not its compensation.
+func isStepOrChild(r *machine.Row) bool {
+	kind := Kind(r.Type)
+	return !r.IsCompensation() && (kind == Step || kind == Child)
+}
+
 // ToUndo returns the steps and nested sagas that a compensation has to undo, the latest first. It leaves out the rows
 // that have certainly failed or are already undone.
 func (h *History) ToUndo() []*machine.Row {
 	var rows []*machine.Row
 	for _, r := range slices.Backward(h.rows) {
-		if r.IsCompensation() || Kind(r.Type) != Step && Kind(r.Type) != Child || r.Status == machine.Failed {
+		if !isStepOrChild(r) || r.Status == machine.Failed {
 			continue
 		}
 		if u := h.undos[r.ID]; u == nil || u.Status != machine.Succeeded {
@@ -295,8 +309,8 @@ func (h *History) UndoAttempts(r *machine.Row) (n int) {
 func LastFailed(rows []*machine.Row) *machine.Row {
 	var last *machine.Row
 	for _, r := range rows {
-		kind := Kind(r.Type)
-		if r.IsCompensation() || kind != Step && kind != Child || r.Status == machine.Succeeded || !r.Finished() {
+		failed := r.Finished() && r.Status != machine.Succeeded
+		if !isStepOrChild(r) || !failed {
 			continue
 		}
 		if last == nil || number(r, outEvent) > number(last, outEvent) {

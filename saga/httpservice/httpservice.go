@@ -102,15 +102,19 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	if err != nil {
 		return nil, &saga.Exception{Class: "java.lang.IllegalArgumentException", Message: err.Error(), Cause: err}
 	}
+
 	var sent atomic.Bool
-	request = request.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}))
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
+	request = request.WithContext(httptrace.WithClientTrace(ctx, trace))
 	response, err := i.cfg.Client.Do(request)
 	if err != nil && sent.Load() {
 		// Once a request was sent, the service may have acted, even if err is a dial error. net/http follows redirects,
 		// and retries a request with an idempotency key on a broken connection. err describes only the last attempt.
 		e := &saga.Exception{Class: "java.io.IOException", Message: err.Error(), NoAnswer: true, Cause: err}
-		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
-			e.Class, e.Also = "java.net.SocketTimeoutException", []string{e.Class}
+		var netErr net.Error
+		if errors.As(err, &netErr) && netErr.Timeout() {
+			e.Also = []string{e.Class}
+			e.Class = "java.net.SocketTimeoutException"
 		}
 		return nil, e
 	}
@@ -140,8 +144,9 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 // its work, and the page at the new location, such as a login form, would count as success. The exception is 303 See
 // Other, which means that the work is done and points to its result.
 func checkRedirect(r *http.Request, via []*http.Request) error {
+	changesMethod := r.Method != via[len(via)-1].Method
 	switch {
-	case r.Method != via[len(via)-1].Method && r.Response.StatusCode != http.StatusSeeOther:
+	case changesMethod && r.Response.StatusCode != http.StatusSeeOther:
 		return http.ErrUseLastResponse
 	case len(via) >= 10:
 		return errors.New("stopped after 10 redirects")
@@ -156,10 +161,13 @@ func (i *Invoker) request(ctx context.Context, r saga.Request) (*http.Request, e
 		base = known
 	}
 	target, err := url.Parse(base)
-	if err != nil || target.Scheme != "http" && target.Scheme != "https" || target.Host == "" {
+	isHTTPURL := err == nil && (target.Scheme == "http" || target.Scheme == "https") && target.Host != ""
+	if !isHTTPURL {
 		return nil, fmt.Errorf("%w %q: want an http or https URL, or a name in httpservice.Config.Services", saga.ErrNoService, r.Service)
 	}
-	method, path := http.MethodPost, r.Method
+
+	method := http.MethodPost
+	path := r.Method
 	if verb, rest, found := strings.Cut(r.Method, " "); found {
 		method = strings.ToUpper(verb)
 		path = strings.TrimSpace(rest)
@@ -169,12 +177,17 @@ func (i *Invoker) request(ctx context.Context, r saga.Request) (*http.Request, e
 		target = target.JoinPath(relative)
 	}
 	target.RawQuery = query
+
 	var body []byte
-	if bodyless := method == http.MethodGet || method == http.MethodDelete; bodyless {
+	if method == http.MethodGet || method == http.MethodDelete {
 		target.RawQuery = withQuery(target.Query(), r.Input).Encode()
-	} else if body, err = encode(r.Input); err != nil {
-		return nil, err
+	} else {
+		body, err = encode(r.Input)
+		if err != nil {
+			return nil, err
+		}
 	}
+
 	request, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -234,20 +247,27 @@ func result(response *http.Response, body []byte) (any, error) {
 	if len(bytes.TrimSpace(text)) == 0 {
 		return nil, nil
 	}
-	var v any
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	err := json.Unmarshal(text, new(json.RawMessage)) // Unlike Decode, Unmarshal rejects trailing data.
+	v, err := decodeJSON(text)
 	if err == nil {
-		err = d.Decode(&v)
+		return v, nil
 	}
-	if kind, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type")); err != nil && (kind == "" || strings.HasPrefix(kind, "text/")) {
+	mediaType, _, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
+	if mediaType == "" || strings.HasPrefix(mediaType, "text/") {
 		return string(text), nil
 	}
-	if err != nil {
-		return nil, &saga.Exception{Message: "the answer is no JSON: " + err.Error(), NoAnswer: true, Cause: err}
+	return nil, &saga.Exception{Message: "the answer is no JSON: " + err.Error(), NoAnswer: true, Cause: err}
+}
+
+// decodeJSON decodes exactly one JSON value, without losing the digits of its numbers.
+func decodeJSON(text []byte) (any, error) {
+	if err := json.Unmarshal(text, new(json.RawMessage)); err != nil { // Unlike Decode, Unmarshal rejects trailing data.
+		return nil, err
 	}
-	return v, nil
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.UseNumber()
+	var v any
+	err := d.Decode(&v)
+	return v, err
 }
 
 // decode converts a body to UTF-8, from the charset in the Content-Type or the encoding that a byte order mark
@@ -272,8 +292,9 @@ func statusError(request *http.Request, response *http.Response, body []byte) er
 	e := &saga.Exception{Class: "HTTP " + code, Also: []string{"HTTP " + code[:1] + "xx"}}
 	body = decode(response, body)
 	var said struct{ Exception, Message string }
-	if errors.Join(json.Unmarshal(body, &said)) == nil && said.Exception != "" {
-		e.Class, e.Also = said.Exception, append(e.Also, e.Class)
+	if err := json.Unmarshal(body, &said); err == nil && said.Exception != "" {
+		e.Also = append(e.Also, e.Class)
+		e.Class = said.Exception
 	}
 	e.Message = said.Message
 	if e.Message == "" {
@@ -284,6 +305,8 @@ func statusError(request *http.Request, response *http.Response, body []byte) er
 			"if it means success, answer 303 or set CheckRedirect in httpservice.Config.Client"
 	}
 	// The outcome is unknown after 502 and 504, where a gateway got no response from the service, and after a redirect.
-	e.NoAnswer = response.StatusCode == http.StatusGatewayTimeout || response.StatusCode == http.StatusBadGateway || response.StatusCode/100 == 3
+	gatewayFailed := response.StatusCode == http.StatusGatewayTimeout || response.StatusCode == http.StatusBadGateway
+	isRedirect := response.StatusCode/100 == 3
+	e.NoAnswer = gatewayFailed || isRedirect
 	return e
 }

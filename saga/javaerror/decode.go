@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -151,7 +152,7 @@ func (r *javaReader) content(depth int) any {
 	case tcNull:
 		return nil
 	case tcReference:
-		n := r.u32() - 0x7e0000
+		n := r.u32() - baseHandle
 		if n >= uint64(len(r.handles)) {
 			r.fail("a reference to nothing")
 			return nil
@@ -200,7 +201,11 @@ func (r *javaReader) description(depth int) *javaDescription {
 	r.take(8) // the serialVersionUID
 	r.assignHandle(c)
 	c.flags = r.u8()
-	for n := r.u16(); n > 0 && r.err == nil; n-- {
+	fieldCount := r.u16()
+	for range fieldCount {
+		if r.err != nil {
+			break
+		}
 		f := javaField{kind: r.u8(), name: r.utf()}
 		if f.kind == 'L' || f.kind == '[' {
 			r.content(depth + 1) // the type's name
@@ -247,8 +252,9 @@ func (r *javaReader) object(depth int) any {
 		}
 		classes = append(classes, c)
 	}
-	for i := len(classes) - 1; i >= 0; i-- {
-		c := classes[i]
+
+	// The stream has the fields of the topmost superclass first.
+	for _, c := range slices.Backward(classes) {
 		if c.flags&scSerializable == 0 {
 			r.fail("an Externalizable, %s", c.name)
 			return nil
@@ -256,7 +262,7 @@ func (r *javaReader) object(depth int) any {
 		for _, f := range c.fields {
 			o.fields[f.name] = r.value(f.kind, depth)
 		}
-		if c.flags&(scWriteMethod&^scSerializable) != 0 {
+		if c.flags&scWriteMethod != 0 {
 			r.annotation(depth)
 		}
 	}
@@ -267,12 +273,17 @@ func (r *javaReader) object(depth int) any {
 func (r *javaReader) array(depth int) any {
 	c := r.class(depth)
 	at := r.assignHandle(nil)
+	// The name of an array class is "[" followed by the type code of the elements, as in "[I".
 	kind := byte('L')
 	if c != nil && len(c.name) > 1 {
 		kind = c.name[1]
 	}
 	var list []any
-	for n := r.u32(); n > 0 && r.err == nil; n-- {
+	length := r.u32()
+	for range length {
+		if r.err != nil {
+			break
+		}
 		list = append(list, r.value(kind, depth))
 	}
 	r.handles[at] = list
@@ -311,16 +322,11 @@ func fromModifiedUTF8(b []byte) string {
 		case b[0] < 0x80: // one byte: 0xxxxxxx
 			out = append(out, rune(b[0]))
 			b = b[1:]
-		case b[0]>>5 == 0x6 && len(b) >= 2:
+		case b[0]>>5 == 0b110 && len(b) >= 2: // two bytes: 110xxxxx 10xxxxxx
 			out = append(out, rune(b[0]&0x1f)<<6|rune(b[1]&0x3f))
 			b = b[2:]
-		case b[0]>>4 == 0xe && len(b) >= 3:
-			r := rune(b[0]&0xf)<<12 | rune(b[1]&0x3f)<<6 | rune(b[2]&0x3f)
-			if n := len(out); n > 0 && out[n-1] >= 0xd800 && out[n-1] < 0xdc00 && r >= 0xdc00 && r < 0xe000 {
-				out[n-1] = 0x10000 + (out[n-1]-0xd800)<<10 + (r - 0xdc00)
-			} else {
-				out = append(out, r)
-			}
+		case b[0]>>4 == 0b1110 && len(b) >= 3: // three bytes: 1110xxxx 10xxxxxx 10xxxxxx
+			out = appendCodeUnit(out, rune(b[0]&0xf)<<12|rune(b[1]&0x3f)<<6|rune(b[2]&0x3f))
 			b = b[3:]
 		default:
 			out = append(out, utf8.RuneError)
@@ -328,4 +334,27 @@ func fromModifiedUTF8(b []byte) string {
 		}
 	}
 	return string(out)
+}
+
+// UTF-16 encodes a character from firstPaired upwards as a surrogate pair: a high surrogate followed by a low
+// surrogate, each of which carries ten bits.
+const (
+	firstHighSurrogate = 0xd800
+	firstLowSurrogate  = 0xdc00
+	endOfSurrogates    = 0xe000
+	firstPaired        = 0x10000
+)
+
+func isHighSurrogate(r rune) bool { return r >= firstHighSurrogate && r < firstLowSurrogate }
+func isLowSurrogate(r rune) bool  { return r >= firstLowSurrogate && r < endOfSurrogates }
+
+// appendCodeUnit appends a UTF-16 code unit to out. If the unit completes a surrogate pair, the character that the pair
+// encodes replaces the pair's first half.
+func appendCodeUnit(out []rune, unit rune) []rune {
+	last := len(out) - 1
+	if last >= 0 && isHighSurrogate(out[last]) && isLowSurrogate(unit) {
+		out[last] = firstPaired + (out[last]-firstHighSurrogate)<<10 + (unit - firstLowSurrogate)
+		return out
+	}
+	return append(out, unit)
 }

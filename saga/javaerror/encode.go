@@ -8,13 +8,31 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// The constants of Java's serialization protocol.
 const (
+	// javaMagic begins every stream.
 	javaMagic = "\xac\xed\x00\x05"
-	// The type codes (TC_…) and class flags (SC_…) of Java's serialization protocol.
-	tcNull, tcReference, tcClassDesc, tcObject = 0x70, 0x71, 0x72, 0x73
-	tcString, tcArray, tcClass, tcBlock        = 0x74, 0x75, 0x76, 0x77
-	tcEndBlock, tcBlockLong, tcLong, tcEnum    = 0x78, 0x7a, 0x7c, 0x7e
-	scSerializable, scWriteMethod              = 0x02, 0x03
+	// baseHandle is the handle of the first value in a stream. Later parts of the stream refer to values by their
+	// handles.
+	baseHandle = 0x7e0000
+
+	// The type codes (TC_…), each of which says what kind of value follows.
+	tcNull      = 0x70
+	tcReference = 0x71
+	tcClassDesc = 0x72
+	tcObject    = 0x73
+	tcString    = 0x74
+	tcArray     = 0x75
+	tcClass     = 0x76
+	tcBlock     = 0x77
+	tcEndBlock  = 0x78
+	tcBlockLong = 0x7a
+	tcLong      = 0x7c
+	tcEnum      = 0x7e
+
+	// The flags of a class (SC_…). scWriteMethod means that the class writes custom data after its fields.
+	scWriteMethod  = 0x01
+	scSerializable = 0x02
 )
 
 // markerMethod and markerFile are the method name and file name that mark a stack frame as written by Encode. The
@@ -28,7 +46,12 @@ func (w *javaWriter) bytes(bs ...byte) { w.b = append(w.b, bs...) }
 func (w *javaWriter) u16(n int)        { w.b = binary.BigEndian.AppendUint16(w.b, uint16(n)) }
 func (w *javaWriter) u32(n int)        { w.b = binary.BigEndian.AppendUint32(w.b, uint32(n)) }
 func (w *javaWriter) u64(n uint64)     { w.b = binary.BigEndian.AppendUint64(w.b, n) }
-func (w *javaWriter) utf(s string)     { w.u16(len(s)); w.b = append(w.b, s...) }
+
+// utf writes a string that is already encoded, preceded by its length in two bytes.
+func (w *javaWriter) utf(s string) {
+	w.u16(len(s))
+	w.b = append(w.b, s...)
+}
 
 // stringObject writes a java.lang.String object.
 func (w *javaWriter) text(s string) {
@@ -54,7 +77,10 @@ func toModifiedUTF8(s string) string {
 		case r == 0:
 			b.WriteString("\xc0\x80")
 		case r > 0xffff:
-			for _, half := range []rune{0xd800 + (r-0x10000)>>10, 0xdc00 + (r-0x10000)&0x3ff} {
+			// Write a surrogate pair. Each half takes three bytes.
+			high := firstHighSurrogate + (r-firstPaired)>>10
+			low := firstLowSurrogate + (r-firstPaired)&0x3ff
+			for _, half := range []rune{high, low} {
 				b.Write([]byte{0xe0 | byte(half>>12), 0x80 | byte(half>>6&0x3f), 0x80 | byte(half&0x3f)})
 			}
 		default:
@@ -123,7 +149,7 @@ func (w *javaWriter) head() {
 	w.bytes(tcObject)
 	w.class("java.lang.RuntimeException", 0x9e5f06470a3483e5, scSerializable)
 	w.class("java.lang.Exception", 0xd0fd1f3e1a3b1cc4, scSerializable)
-	w.class("java.lang.Throwable", 0xd5c635273977b8cb, scWriteMethod,
+	w.class("java.lang.Throwable", 0xd5c635273977b8cb, scSerializable|scWriteMethod,
 		"L cause Ljava/lang/Throwable;", "L detailMessage "+javaText,
 		"[ stackTrace [Ljava/lang/StackTraceElement;", "L suppressedExceptions Ljava/util/List;")
 	w.bytes(tcNull, tcNull) // no superclass, and no cause
@@ -146,7 +172,7 @@ func (w *javaWriter) frameHead(first bool) {
 	w.bytes(tcObject)
 	if !first {
 		w.bytes(tcReference)
-		w.u32(0x7e0000 + 11)
+		w.u32(baseHandle + 11)
 		return
 	}
 	w.class("java.lang.StackTraceElement", 0x6109c59a2636dd85, scSerializable,

@@ -39,7 +39,8 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 	}
 	if over := len(Encode(&own)) - limit; over > 0 {
 		note := fmt.Sprintf(" … (%d bytes in all)", len(f.Message))
-		own.Message = truncateEncoded(own.Message, len(toModifiedUTF8(own.Message))-over-len(note)) + note
+		room := len(toModifiedUTF8(own.Message)) - over - len(note)
+		own.Message = truncateEncoded(own.Message, room) + note
 	}
 	return &own
 }

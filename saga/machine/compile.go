@@ -88,7 +88,8 @@ func (c *compiler) state(s *statelang.State) *state {
 		compiled.output = append(compiled.output, output{a.Name, c.value(s.Path+".Output."+a.Name, a.Value)})
 	}
 	for _, r := range s.Status {
-		compiled.written = append(compiled.written, rule{c.expression(s.Path+".Status["+strconv.Quote(r.Expression)+"]", r.Expression), Status(r.Status)})
+		when := c.expression(s.Path+".Status["+strconv.Quote(r.Expression)+"]", r.Expression)
+		compiled.written = append(compiled.written, rule{when, Status(r.Status)})
 	}
 	for _, i := range s.StatusOrder() {
 		compiled.status = append(compiled.status, compiled.written[i])
@@ -97,7 +98,8 @@ func (c *compiler) state(s *statelang.State) *state {
 		if b.Expression == "" { // Seata's visual designer saves choices without an expression. They are never taken.
 			continue
 		}
-		compiled.arms = append(compiled.arms, arm{c.expression(fmt.Sprintf("%s.Choices[%d].Expression", s.Path, i), b.Expression), b.Next})
+		when := c.expression(fmt.Sprintf("%s.Choices[%d].Expression", s.Path, i), b.Expression)
+		compiled.arms = append(compiled.arms, arm{when, b.Next})
 	}
 	if l := s.Loop; l != nil {
 		compiled.items = c.value(s.Path+".Loop.Collection", l.Collection)

@@ -42,10 +42,12 @@ func (x *Execution) decideTask(t *task) *Failure {
 	if r.Status != Running && r.Status != "" {
 		return nil
 	}
+	changesData := s.ForUpdate || s.ForCompensation
 	switch {
 	case r.Failure == nil:
 		r.Status = Succeeded
-	case (s.ForUpdate || s.ForCompensation) && (r.Failure.Network != NotSent || t.inDoubt):
+	case changesData && (r.Failure.Network != NotSent || t.inDoubt):
+		// This call or an earlier attempt may have reached the service, and changed data there.
 		r.Status = Unknown
 	default:
 		r.Status = Failed
@@ -99,7 +101,8 @@ func (x *Execution) decideCompensation() {
 		i.Status = Unknown
 	}
 	open := x.undo != nil && len(x.undo.stack) > 0
-	touched, failed := false, false
+	touched := false
+	failed := false
 	for _, r := range x.Rows {
 		if !r.IsCompensation() || x.lastCompensationOf(r.CompensatedFor) != r {
 			continue
@@ -109,7 +112,9 @@ func (x *Execution) decideCompensation() {
 		// If Forward has repeated the run, the repetition is undone instead, so this compensation's failure does not
 		// count.
 		repeated := undone != nil && undone.Superseded
-		failed = failed || r.Status != Succeeded && !repeated
+		if r.Status != Succeeded && !repeated {
+			failed = true
+		}
 	}
 	switch {
 	case open && touched, !open && failed:
@@ -128,7 +133,9 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	if i.Status != "" && i.Status != Running {
 		return false
 	}
-	if rows, cannot := x.ToCompensate(); i.Compensation == Succeeded && x.progressed && (len(rows) > 0 || cannot != nil) {
+	rows, cannot := x.ToCompensate()
+	hasWorkToUndo := len(rows) > 0 || cannot != nil
+	if i.Compensation == Succeeded && x.progressed && hasWorkToUndo {
 		// Forward has done new work since the compensation succeeded, so the instance is no longer fully undone.
 		i.Compensation = Failed
 	}
@@ -149,22 +156,30 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 // hasChanged reports whether the run changes data if it succeeds. For a nested machine, that depends on the states that
 // it has run.
 func (r *Row) hasChanged() bool {
-	out, _ := r.Output.(map[string]any)
-	return r.ForUpdate && (r.Type == statelang.ServiceTask || r.Type == statelang.SubStateMachine && out[VarSubChanged] == true)
+	if !r.ForUpdate {
+		return false
+	}
+	if r.Type == statelang.SubStateMachine {
+		out, _ := r.Output.(map[string]any)
+		return out[VarSubChanged] == true
+	}
+	return r.Type == statelang.ServiceTask
 }
 
 // HasChanged reports whether the instance has a successful run that has changed data, and that was neither undone nor
 // repeated.
 func (x *Execution) HasChanged() bool {
 	return slices.ContainsFunc(x.Rows, func(r *Row) bool {
-		return !r.Superseded && !r.IsCompensation() && r.Compensation != Succeeded && r.Status == Succeeded && r.hasChanged()
+		inEffect := !r.Superseded && !r.IsCompensation() && r.Compensation != Succeeded
+		return inEffect && r.Status == Succeeded && r.hasChanged()
 	})
 }
 
 // fromRows derives the instance's Status from its runs and the last error f. A failure gives Failed if no data can have
 // changed, and Unknown otherwise.
 func (x *Execution) fromRows(f *Failure) Status {
-	changed, failed := false, false
+	changed := false
+	failed := false
 	for _, r := range x.Rows {
 		if r.Superseded || r.IsCompensation() {
 			continue

@@ -39,7 +39,8 @@ func (s *Settings) after(before, t time.Time) time.Time {
 	}
 	_, was := before.In(s.Location).Zone()
 	_, is := t.In(s.Location).Zone()
-	if back := time.Duration(was-is) * time.Second; back >= t.Sub(before) {
+	back := time.Duration(was-is) * time.Second
+	if back >= t.Sub(before) {
 		return t.Add(back)
 	}
 	return t
@@ -47,20 +48,26 @@ func (s *Settings) after(before, t time.Time) time.Time {
 
 // The names of the variables that have a special meaning. They are Seata's names unless marked as Qiao's.
 const (
-	VarBusinessKey   = "_business_key_"
-	VarErrorCode     = "_statemachine_error_code_"
-	VarErrorMessage  = "_statemachine_error_message_"
-	VarSubStatus     = "_sub_statemachine_execution_status_"
-	VarSubChanged    = "_sub_statemachine_has_changed_data_" // Qiao's; see HasChanged
-	VarLoopResult    = "loopResult"
-	VarElements      = "_loop_elements_"   // Qiao's; see keepElements
-	VarFields        = "_service_fields_"  // Qiao's; saga/states sets it, in StartParams only
-	varUnfinished    = "_loop_unfinished_" // Qiao's; see noteUnfinished
-	varInstances     = "nrOfInstances"
-	varActive        = "nrOfActiveInstances"
-	varCompleted     = "nrOfCompletedInstances"
-	varCompensating  = "_is_compensating_"
-	externalTrigger  = "by request"
+	VarBusinessKey  = "_business_key_"
+	VarErrorCode    = "_statemachine_error_code_"
+	VarErrorMessage = "_statemachine_error_message_"
+	VarSubStatus    = "_sub_statemachine_execution_status_"
+	VarSubChanged   = "_sub_statemachine_has_changed_data_" // Qiao's; see HasChanged
+	VarLoopResult   = "loopResult"
+	VarElements     = "_loop_elements_"   // Qiao's; see keepElements
+	VarFields       = "_service_fields_"  // Qiao's; saga/states sets it, in StartParams only
+	varUnfinished   = "_loop_unfinished_" // Qiao's; see noteUnfinished
+	varInstances    = "nrOfInstances"
+	varActive       = "nrOfActiveInstances"
+	varCompleted    = "nrOfCompletedInstances"
+	varCompensating = "_is_compensating_"
+)
+
+const (
+	// externalTrigger takes the place of a CompensationTrigger's name if the undo was requested from outside the
+	// machine.
+	externalTrigger = "by request"
+	// nothingToRunNext takes the place of a state's name if there is no next state.
 	nothingToRunNext = ""
 )
 
@@ -190,8 +197,10 @@ func (x *Execution) closeStep() Step {
 		x.saveVariables()
 		x.step.Batch.Note = x.Instance
 	}
-	if b := &x.step.Batch; !b.Empty() && b.Insert == nil && b.Restart == nil && b.Note == nil && b.Finish == nil {
-		b.Guard = x.Instance
+	batch := &x.step.Batch
+	changesInstance := batch.Insert != nil || batch.Restart != nil || batch.Note != nil || batch.Finish != nil
+	if !batch.Empty() && !changesInstance {
+		batch.Guard = x.Instance
 	}
 	x.step.Ended = x.ended
 	if !x.program.Machine.Persist {
@@ -352,7 +361,8 @@ func (x *Execution) finish() {
 	}
 	i.Live = false
 	i.Ended = x.now
-	x.step.Batch.Finish, x.step.Batch.Note = i, nil
+	x.step.Batch.Finish = i
+	x.step.Batch.Note = nil
 	x.ended = true
 }
 
@@ -419,9 +429,15 @@ func (x *Execution) Refuse(now time.Time, step Step, f *Failure) Step {
 	x.Rows = slices.DeleteFunc(x.Rows, func(r *Row) bool { return r.ID == "" || slices.Contains(step.Batch.Begun, r) })
 	x.whenIdle = nil
 	x.index = nil
+
+	// Forget the calls of the dropped rows, and the synchronous calls that the step would have made with existing rows.
 	begins := func(r *Row) bool { return slices.ContainsFunc(step.Calls, func(c Call) bool { return c.Row == r }) }
-	maps.DeleteFunc(x.tasks, func(r *Row, t *task) bool { return !slices.Contains(x.Rows, r) || !t.async && begins(r) })
+	maps.DeleteFunc(x.tasks, func(r *Row, t *task) bool {
+		rowDropped := !slices.Contains(x.Rows, r)
+		return rowDropped || (!t.async && begins(r))
+	})
 	x.step.Calls = slices.DeleteFunc(x.step.Calls, func(c Call) bool { return x.tasks[c.Row] == nil })
+
 	x.detachCalls()
 	x.fail(f, true)
 	return x.closeStep()

@@ -76,6 +76,9 @@ func fault(message string) *Failure {
 // use.
 type Attempts []int
 
+// maxRetryWaitSeconds caps the wait before a retry, at about 11 days.
+const maxRetryWaitSeconds = 1e6
+
 // Next reports whether to retry the call after the error f, and how long to wait first. The first rule that matches f
 // decides.
 //
@@ -98,7 +101,7 @@ func (a *Attempts) Next(rules []statelang.Retry, f *Failure) (wait time.Duration
 		if n > 0 {
 			seconds *= r.BackoffRate * float64(n)
 		}
-		return time.Duration(math.Min(seconds, 1e6) * float64(time.Second)), true
+		return time.Duration(math.Min(seconds, maxRetryWaitSeconds) * float64(time.Second)), true
 	}
 	return 0, false
 }

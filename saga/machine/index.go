@@ -18,8 +18,12 @@ func (x *Execution) indexed() *rowIndex {
 		x.index = &rowIndex{byID: map[string]*Row{}, lastByName: map[string]*Row{}, compensations: map[string][]*Row{}}
 	}
 	i := x.index
-	for ; i.identified < len(x.Rows) && x.Rows[i.identified].ID != ""; i.identified++ {
-		i.byID[x.Rows[i.identified].ID] = x.Rows[i.identified]
+	for _, r := range x.Rows[i.identified:] {
+		if r.ID == "" {
+			break
+		}
+		i.byID[r.ID] = r
+		i.identified++
 	}
 	for _, r := range x.Rows[i.seen:] {
 		if r.IsCompensation() {

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -97,7 +96,9 @@ func (x *Execution) visit(name string) (rows []*Row) {
 	begun := 0 // the number of collected rows, up to the earliest row that is for element 0
 	for _, r := range slices.Backward(x.Rows) {
 		of, element := r.State()
-		if s := x.program.states[of]; r.IsCompensation() || element < 0 && s != nil && s.Async {
+		s := x.program.states[of]
+		isAsyncRun := element < 0 && s != nil && s.Async
+		if r.IsCompensation() || isAsyncRun {
 			continue
 		}
 		if of != name && len(rows) == 0 { // Skip the rows that came after the visit.
@@ -107,7 +108,10 @@ func (x *Execution) visit(name string) (rows []*Row) {
 			break
 		}
 		if before, seen := repeated[r.Name]; seen && before != r.ID {
-			rows = rows[:cmp.Or(begun, len(rows))] // Another visit came directly before this visit. Drop its rows.
+			// Another visit came directly before this visit. Drop its rows.
+			if begun > 0 {
+				rows = rows[:begun]
+			}
 			break
 		}
 		repeated[r.Name] = r.RetriedFor
@@ -136,18 +140,8 @@ func (x *Execution) noteUnfinished(l *loop) {
 func (x *Execution) loopNext() {
 	l := x.loop
 	for l.active < l.state.Loop.Parallel && !x.ending() {
-		var n int
-		switch {
-		case len(l.redo) > 0:
-			n = l.redo[0]
-			l.redo = l.redo[1:]
-		case l.failed || len(l.queue) == 0 || x.loopSatisfied():
-			n = -1
-		default:
-			n = l.queue[0]
-			l.queue = l.queue[1:]
-		}
-		if n < 0 {
+		n, ok := x.takeNextElement(l)
+		if !ok {
 			break
 		}
 		x.loopLaunch(n)
@@ -157,6 +151,23 @@ func (x *Execution) loopNext() {
 	}
 }
 
+// takeNextElement removes the next element to run from the loop's queues, and returns its index. ok is false if no
+// further element may begin.
+func (x *Execution) takeNextElement(l *loop) (index int, ok bool) {
+	if len(l.redo) > 0 {
+		index = l.redo[0]
+		l.redo = l.redo[1:]
+		return index, true
+	}
+	if l.failed || len(l.queue) == 0 || x.loopSatisfied() {
+		return 0, false
+	}
+	index = l.queue[0]
+	l.queue = l.queue[1:]
+	return index, true
+}
+
+// launchElement begins the run for the element with the index n. If the run cannot begin, the loop is marked as failed.
 func (x *Execution) loopLaunch(n int) {
 	l := x.loop
 	t := &task{state: l.state, vars: withElement(l.state, x.vars, n, l.items[n]), element: n}
@@ -231,6 +242,7 @@ func (x *Execution) loopReturned(t *task, caught string, wrong *Failure) {
 func (x *Execution) endLoop() {
 	l := x.loop
 	x.loop = nil
+	isTrigger := func(name string) bool { return x.program.states[name].Type == statelang.CompensationTrigger }
 	var results []any
 	route := ""
 	var failure *Failure
@@ -243,8 +255,7 @@ func (x *Execution) endLoop() {
 		if run.caught == "" {
 			continue
 		}
-		s := x.program.states[run.caught]
-		if route == "" || s.Type == statelang.CompensationTrigger && x.program.states[route].Type != statelang.CompensationTrigger {
+		if route == "" || (isTrigger(run.caught) && !isTrigger(route)) {
 			route = run.caught
 		}
 	}
@@ -257,7 +268,8 @@ func (x *Execution) endLoop() {
 		x.failure = failure
 		x.next(route)
 	case l.failed && failure != nil:
-		if slices.ContainsFunc(slices.Collect(maps.Values(l.runs)), func(run *iteration) bool { return run.row == nil }) {
+		notBegun := func(run *iteration) bool { return run.row == nil }
+		if slices.ContainsFunc(slices.Collect(maps.Values(l.runs)), notBegun) {
 			x.noteUnfinished(l)
 		}
 		x.fail(failure, false)

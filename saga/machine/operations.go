@@ -145,8 +145,13 @@ func (x *Execution) lastForward(child func(origin *Row) (Status, error)) (*Row, 
 // unsuccessful returns the latest run of the named looping state that has not succeeded, or last if there is none.
 func (x *Execution) unsuccessful(name string, last *Row) *Row {
 	for i := len(x.Rows) - 1; i >= 0; i-- {
-		if other, _ := x.Rows[i].State(); other == name && x.Rows[i].Status != Succeeded && !x.Rows[i].Superseded && !x.Rows[i].IsCompensation() {
-			return x.Rows[i]
+		r := x.Rows[i]
+		stateName, _ := r.State()
+		if stateName != name || r.Superseded || r.IsCompensation() {
+			continue
+		}
+		if r.Status != Succeeded {
+			return r
 		}
 	}
 	return last
@@ -184,13 +189,14 @@ func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
 // of the run's first attempt.
 func (x *Execution) failedUndo(id string) *Row {
 	for _, r := range slices.Backward(x.Rows) {
-		if undone := x.Row(r.CompensatedFor); r.IsCompensation() && undone != nil && x.Origin(undone).ID == id {
-			// undone is nil if its state is not logged.
-			if r.Finished() && r.Status != Succeeded {
-				return r
-			}
-			return nil
+		undone := x.Row(r.CompensatedFor) // It is nil if its state is not logged.
+		if !r.IsCompensation() || undone == nil || x.Origin(undone).ID != id {
+			continue
 		}
+		if r.Finished() && r.Status != Succeeded {
+			return r
+		}
+		return nil
 	}
 	return nil
 }
@@ -206,7 +212,10 @@ func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *R
 	}
 	name, element := last.State()
 	s := x.program.states[name]
-	if x.Origin(last).ID != id || last.Status == Succeeded || element >= 0 || s == nil || i.Status != Failed && i.Status != Unknown {
+	isFailedRun := x.Origin(last).ID == id && last.Status != Succeeded
+	isSingleTask := element < 0 && s != nil
+	instanceFailed := i.Status == Failed || i.Status == Unknown
+	if !isFailedRun || !isSingleTask || !instanceFailed {
 		return Step{}, fmt.Errorf("forward %s: %w: the run %s is not the one that has failed last", i.ID, ErrDenied, id)
 	}
 	x.restart(now, Forwarding, nil)
@@ -236,19 +245,24 @@ func (x *Execution) resolveManually(r *Row) {
 func (x *Execution) Blocked(child func(origin *Row) (Status, error)) (failed, step, key *Row) {
 	if x.Instance.Compensation == "" {
 		last, err := x.lastForward(child)
-		if err != nil || last.Status == Succeeded || x.Instance.Status == Succeeded {
+		if err != nil {
+			return nil, nil, nil
+		}
+		if last.Status == Succeeded || x.Instance.Status == Succeeded {
 			return nil, nil, nil
 		}
 		return last, x.Origin(last), x.keyOrigin(last)
 	}
 	for _, r := range slices.Backward(x.Rows) {
-		if undone := x.Row(r.CompensatedFor); r.IsCompensation() && undone != nil {
-			step = x.Origin(undone)
-			if x.failedUndo(step.ID) == r {
-				return r, step, x.keyOrigin(r)
-			}
-			break
+		undone := x.Row(r.CompensatedFor)
+		if !r.IsCompensation() || undone == nil {
+			continue
 		}
+		step = x.Origin(undone)
+		if x.failedUndo(step.ID) == r {
+			return r, step, x.keyOrigin(r)
+		}
+		break // Only the latest compensation counts.
 	}
 	return nil, nil, nil
 }

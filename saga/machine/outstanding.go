@@ -7,17 +7,21 @@ func (x *Execution) Outstanding() (calls []Call) {
 	for _, r := range x.Rows {
 		name, _ := r.State()
 		input, _ := r.Input.([]any)
-		if s := x.program.states[name]; s != nil && !r.Finished() && !r.Superseded && !r.IsCompensation() && x.undo == nil {
+		s := x.program.states[name]
+		unfinished := !r.Finished() && !r.Superseded && !r.IsCompensation()
+		if s != nil && unfinished && x.undo == nil {
 			calls = append(calls, Call{State: s.State, Input: input})
 		}
 	}
 	rows, _ := x.ToCompensate()
 	for _, r := range rows {
 		name, _ := r.State()
-		if undo := x.program.states[x.program.states[name].CompensateState]; undo != nil {
-			if input, err := evaluate(undo.input, x.varsOf(r, x.vars), noSequence); err == nil {
-				calls = append(calls, Call{State: undo.State, Input: input.([]any)})
-			}
+		undo := x.program.states[x.program.states[name].CompensateState]
+		if undo == nil {
+			continue
+		}
+		if input, err := evaluate(undo.input, x.varsOf(r, x.vars), noSequence); err == nil {
+			calls = append(calls, Call{State: undo.State, Input: input.([]any)})
 		}
 	}
 	return calls
@@ -30,11 +34,14 @@ func (x *Execution) Ahead() (calls []Call) {
 		return nil
 	}
 	for _, name := range x.program.Machine.Order {
-		if s := x.program.states[name]; x.lastNamed(name) == nil && x.lastNamed(name+loopMark+"0") == nil {
-			v, _ := evaluate(s.input, x.vars, noSequence)
-			input, _ := v.([]any)
-			calls = append(calls, Call{State: s.State, Input: input})
+		hasRun := x.lastNamed(name) != nil || x.lastNamed(name+loopMark+"0") != nil
+		if hasRun {
+			continue
 		}
+		s := x.program.states[name]
+		v, _ := evaluate(s.input, x.vars, noSequence)
+		input, _ := v.([]any)
+		calls = append(calls, Call{State: s.State, Input: input})
 	}
 	return calls
 }

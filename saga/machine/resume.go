@@ -116,7 +116,9 @@ func (x *Execution) resumeAsyncs() {
 	for _, r := range slices.Clone(x.Rows) {
 		name, element := r.State()
 		s := x.program.states[name]
-		if s == nil || !s.Async || r.Finished() || r.Superseded || r.IsCompensation() || r.Compensation != "" || element >= 0 {
+		isAsyncRun := s != nil && s.Async && element < 0 && !r.IsCompensation()
+		needsRepeat := !r.Finished() && !r.Superseded && r.Compensation == ""
+		if !isAsyncRun || !needsRepeat {
 			continue
 		}
 		input, logged := r.Input.([]any)

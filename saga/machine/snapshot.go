@@ -24,7 +24,7 @@ func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 	calls := x.step.Calls
 	looping := l != nil && x.loop == l
 	undoing := len(calls) == 1 && x.undoesNextElement(ended, calls[0].Row)
-	if x.saved == nil || !looping && !undoing {
+	if x.saved == nil || (!looping && !undoing) {
 		return false
 	}
 	for _, c := range calls {
@@ -37,7 +37,10 @@ func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 		}
 		was, err := evaluate(t.state.input, stale, noSequence)
 		is, _ := evaluate(t.state.input, t.vars, noSequence) // This cannot fail, because launch has already evaluated it.
-		if err != nil || !reflect.DeepEqual(was, is) {
+		if err != nil {
+			return false
+		}
+		if !reflect.DeepEqual(was, is) {
 			return false
 		}
 	}
@@ -72,7 +75,12 @@ func (x *Execution) catchUp() {
 		return
 	}
 	from := last
-	for from > 0 && x.undoesNextElement(x.Rows[from-1], x.Rows[from]) && !x.Rows[from-1].Ended.Before(x.Instance.Updated) {
+	for from > 0 {
+		previous := x.Rows[from-1]
+		endedBeforeRestart := previous.Ended.Before(x.Instance.Updated)
+		if !x.undoesNextElement(previous, x.Rows[from]) || endedBeforeRestart {
+			break
+		}
 		from--
 	}
 	for _, r := range x.Rows[from:last] {

@@ -121,7 +121,10 @@ func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 		before = x.lastNamed(r.Name)
 	}
 	delete(x.retried, t.state.Name)
-	if before == nil || r.CompensatedFor == "" && !before.repeatable() {
+	if before == nil {
+		return
+	}
+	if r.CompensatedFor == "" && !before.repeatable() {
 		return
 	}
 	if r.CompensatedFor == "" {
@@ -130,7 +133,8 @@ func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 	t.inDoubt = before.Status != Failed
 	// The business key of a nested instance must be unique, so it is inherited only in a recovery, which continues the
 	// same instance. In other modes a new instance may be started.
-	if t.inDoubt && before.Compensation != Succeeded && (r.Type == statelang.ServiceTask || x.mode == Recovering) {
+	mayBeInEffect := t.inDoubt && before.Compensation != Succeeded
+	if mayBeInEffect && (r.Type == statelang.ServiceTask || x.mode == Recovering) {
 		r.BusinessKey = before.BusinessKey
 	}
 }
@@ -187,8 +191,10 @@ func (x *Execution) reused(s *state, r *Row) *Row {
 		before := x.Row(r.RetriedFor)
 		// Recovery continues from the last row. So MaxAttemptRows applies only to the last row, or to the row of a
 		// loop's element.
-		enough := suffix(before.ID, ".") >= MaxAttemptRows-1 && (element >= 0 || before == x.Rows[len(x.Rows)-1])
-		if before.Compensation != Succeeded && (enough || overridden(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate)) {
+		limitApplies := element >= 0 || before == x.Rows[len(x.Rows)-1]
+		enough := limitApplies && suffix(before.ID, ".") >= MaxAttemptRows-1
+		updateInPlace := overridden(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate)
+		if before.Compensation != Succeeded && (enough || updateInPlace) {
 			return before
 		}
 	case r.CompensatedFor != "":
@@ -369,10 +375,12 @@ func (x *Execution) outputs(s *state, r *Row) (map[string]any, error) {
 	values := make(map[string]any, len(s.output))
 	for _, o := range s.output {
 		v, err := evaluate(o.value, result, noSequence)
-		if err == nil && x.settings.FiniteOnly && x.program.Machine.Persist && !expression.Finite(v) {
-			err = errors.New("the log cannot store an infinite number; test the divisor first")
-		}
 		if err != nil {
+			return nil, fmt.Errorf("%s: %w", o.name, err)
+		}
+		mustBeFinite := x.settings.FiniteOnly && x.program.Machine.Persist
+		if mustBeFinite && !expression.Finite(v) {
+			err := errors.New("the log cannot store an infinite number; test the divisor first")
 			return nil, fmt.Errorf("%s: %w", o.name, err)
 		}
 		values[o.name] = v

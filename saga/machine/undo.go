@@ -71,7 +71,8 @@ func (x *Execution) beginUndo(trigger string) {
 		return
 	}
 	if x.failure != nil {
-		i.Failure, x.failure = x.failure, nil
+		i.Failure = x.failure
+		x.failure = nil
 	}
 	if i.Status == "" || i.Status == Running {
 		i.Status = Unknown
@@ -136,11 +137,16 @@ func (x *Execution) undoRow(r *Row) {
 // to remove.
 func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
 	name, element := r.State()
-	s, vars := x.program.states[name], maps.Clone(ofSaga)
+	s := x.program.states[name]
+	vars := maps.Clone(ofSaga)
 	otherOutput := func(o *Row) bool {
 		return o != r && o.Name == r.Name && o.Output != nil && !o.Superseded && !o.IsCompensation()
 	}
-	if element >= 0 && r.Output != nil || element < 0 && slices.ContainsFunc(x.Rows, otherOutput) {
+	needsOwnOutputs := r.Output != nil
+	if element < 0 {
+		needsOwnOutputs = slices.ContainsFunc(x.Rows, otherOutput)
+	}
+	if needsOwnOutputs {
 		if r.Output == nil { // Even with KeepVariablesOnNull, this run must not be undone with the outputs of another run.
 			for _, o := range s.output {
 				delete(vars, o.name)
@@ -168,8 +174,11 @@ func (x *Execution) elementOf(r *Row, s *state, n int) (element any, ok bool) {
 	}
 	// keepElements has not saved the element: the loop has not ended, or it ran on Seata's engine.
 	v, err := evaluate(s.items, x.vars, x.settings.NewID)
+	if err != nil {
+		return nil, false
+	}
 	items, _ := v.([]any)
-	if err != nil || n >= len(items) {
+	if n >= len(items) {
 		return nil, false
 	}
 	return items[n], true

@@ -54,13 +54,14 @@ func CountHalfUndone(ctx context.Context, cfg Config) (count int, example string
 	if err != nil {
 		return 0, "", err
 	}
-	err = s.each(ctx, "SELECT COUNT(*) AS sagas, MIN(id) AS example FROM {p}state_machine_inst "+
-		"WHERE parent_id IS NULL AND is_running = ? AND compensation_status IN (?, ?)",
-		[]any{false, string(machine.Failed), string(machine.Unknown)}, func(r *record) error {
-			count = int(r.number("sagas"))
-			example = r.text("example")
-			return nil
-		})
+	const query = "SELECT COUNT(*) AS sagas, MIN(id) AS example FROM {p}state_machine_inst " +
+		"WHERE parent_id IS NULL AND is_running = ? AND compensation_status IN (?, ?)"
+	args := []any{false, string(machine.Failed), string(machine.Unknown)}
+	err = s.each(ctx, query, args, func(r *record) error {
+		count = int(r.number("sagas"))
+		example = r.text("example")
+		return nil
+	})
 	if err != nil {
 		return 0, "", fmt.Errorf("saga log: count the sagas that are half undone: %w", err)
 	}
@@ -110,8 +111,9 @@ func (s *SQL) countUnreported(ctx context.Context, b *Backlog) error {
 			return err
 		}
 		for _, i := range instances {
+			undoFailed := i.Compensation != "" && i.Compensation != machine.Succeeded
 			switch {
-			case i.Status == machine.Succeeded && i.Compensation != "" && i.Compensation != machine.Succeeded:
+			case i.Status == machine.Succeeded && undoFailed:
 				b.FailedAfterSuccess++
 			case !i.Live && (b.UnreportedSince.IsZero() || i.Ended.Before(b.UnreportedSince)):
 				b.UnreportedSince = i.Ended
@@ -142,8 +144,9 @@ func (s *SQL) countUnowned(ctx context.Context) (count int, since time.Time, err
 	}
 	for some := range slices.Chunk(names, purgeChunk) {
 		in, args := inList(some)
-		err := s.each(ctx, "SELECT o.node, COUNT(*) AS sagas FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id "+
-			"WHERE o.node IN "+in+" AND i.is_running = ? GROUP BY o.node", append(args, true), func(r *record) error {
+		query := "SELECT o.node, COUNT(*) AS sagas FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id " +
+			"WHERE o.node IN " + in + " AND i.is_running = ? GROUP BY o.node"
+		err := s.each(ctx, query, append(args, true), func(r *record) error {
 			count += int(r.number("sagas"))
 			if at := byName[r.text("node")]; since.IsZero() || at.Before(since) {
 				since = at

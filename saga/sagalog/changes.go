@@ -120,7 +120,8 @@ func (l *changeList) params(m map[string]any) any {
 func (l *changeList) withMarks(column string, encoded, v, view any) any {
 	text, _ := encoded.(string)
 	text = l.s.markTexts(text, v, view)
-	if over, _ := l.s.limits.columns[l.s.cfg.TablePrefix+column].excess(text); over > 0 {
+	width := l.s.limits.columns[l.s.cfg.TablePrefix+column]
+	if over, _ := width.excess(text); over > 0 {
 		return encoded
 	}
 	return null(text)
@@ -134,8 +135,10 @@ func (l *changeList) rows(b *machine.Batch) {
 	for _, r := range b.Begun {
 		begun[rowKey{r.InstanceID, r.ID}] = true
 		l.require(rowIsNew, r.ID, r.InstanceID)
-		l.add(insertRow, r.ID, r.InstanceID, r.Name, r.Type, s.stamp(r.Started), null(s.limits.fitLabel(table+"service_name", r.ServiceName)),
-			null(r.ServiceMethod), null(s.limits.fitLabel(table+"service_type", r.ServiceType)), r.ForUpdate, l.input(r), string(r.Status),
+		serviceName := null(s.limits.fitLabel(table+"service_name", r.ServiceName))
+		serviceType := null(s.limits.fitLabel(table+"service_type", r.ServiceType))
+		l.add(insertRow, r.ID, r.InstanceID, r.Name, r.Type, s.stamp(r.Started),
+			serviceName, null(r.ServiceMethod), serviceType, r.ForUpdate, l.input(r), string(r.Status),
 			null(r.BusinessKey), null(r.CompensatedFor), null(r.RetriedFor), s.stamp(r.Started), nil)
 	}
 	for _, r := range slices.Concat(b.Again, b.Done) {
@@ -158,13 +161,16 @@ func (l *changeList) rows(b *machine.Batch) {
 // if they are too long, a short note with their size is stored instead. The payload of a signal cannot be computed
 // again, and is never replaced.
 func (l *changeList) input(r *machine.Row) any {
-	text := l.encode(r.Input)
-	if long, ok := text.(string); ok && history.Kind(r.Type) != history.Signal {
-		if n, _ := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"].excess(long); n > 0 || len(long) > l.s.limits.packet/2 {
-			return fmt.Sprintf(`"%d bytes, more than the log takes"`, len(long))
-		}
+	encoded := l.encode(r.Input)
+	text, ok := encoded.(string)
+	if !ok || history.Kind(r.Type) == history.Signal {
+		return encoded
 	}
-	return text
+	width := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"]
+	if over, _ := width.excess(text); over > 0 || len(text) > l.s.limits.packet/2 {
+		return fmt.Sprintf(`"%d bytes, more than the log takes"`, len(text))
+	}
+	return encoded
 }
 
 // An instance's variables grow with each result, and may become too long for the column end_params. They are then split
@@ -185,16 +191,19 @@ func (l *changeList) endParams(i *machine.Instance) any {
 	text, _ := l.params(i.EndParams).(string)
 	text = l.s.markTexts(text, i.EndParams, i.EndText)
 	over, _ := l.s.limits.columns[l.s.cfg.TablePrefix+"state_machine_inst.end_params"].excess(text)
-	if over == 0 && len(text) <= l.s.limits.packet/2 {
+	maxBytes := l.s.limits.packet / 2
+	if over == 0 && len(text) <= maxBytes {
 		return null(text)
 	}
+
 	id := i.ID + overflowSuffix
 	l.add(dropOverflow, id)
 	w := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"]
 	for n := 1; text != ""; n++ {
+		// Shorten the piece until it fits into both a network packet and the column.
 		piece := text
-		if len(piece) > l.s.limits.packet/2 {
-			piece = clip.Prefix(piece, l.s.limits.packet/2)
+		if len(piece) > maxBytes {
+			piece = clip.Prefix(piece, maxBytes)
 		}
 		for over, _ := w.excess(piece); over > 0; over, _ = w.excess(piece) {
 			piece = clip.Prefix(piece, len(piece)-over)

@@ -83,12 +83,17 @@ func (s *SQL) claimBatch(ctx context.Context, ids []string, from string) error {
 
 // releasedByOthers lists the sagas that other nodes have released and that this node may be able to run, ordered by id.
 func (s *SQL) releasedByOthers(ctx context.Context) (all []releasedSaga, err error) {
-	err = s.each(ctx, "SELECT i.id, i.machine_id, n.node, n.alive_until FROM qiao_saga_node n JOIN qiao_saga_owner o ON o.node = n.node "+
-		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? AND n.node <> ? AND n.node"+likePlaceholder,
-		[]any{true, s.placeholder()}, func(r *record) error {
-			all = append(all, releasedSaga{r.text("id"), r.text("machine_id"), r.text("node"), time.UnixMilli(r.number("alive_until"))})
-			return nil
+	const query = "SELECT i.id, i.machine_id, n.node, n.alive_until FROM qiao_saga_node n JOIN qiao_saga_owner o ON o.node = n.node " +
+		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? AND n.node <> ? AND n.node" + likePlaceholder
+	err = s.each(ctx, query, []any{true, s.placeholder()}, func(r *record) error {
+		all = append(all, releasedSaga{
+			id:          r.text("id"),
+			definition:  r.text("machine_id"),
+			placeholder: r.text("node"),
+			since:       time.UnixMilli(r.number("alive_until")),
 		})
+		return nil
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +104,10 @@ func (s *SQL) releasedByOthers(ctx context.Context) (all []releasedSaga, err err
 		if _, known := able[saga.definition]; !known {
 			able[saga.definition] = s.able(ctx, saga.definition)
 		}
-		return !able[saga.definition] || refused != nil && (*refused)(saga.id)
+		if !able[saga.definition] {
+			return true
+		}
+		return refused != nil && (*refused)(saga.id)
 	}), nil
 }
 
@@ -133,12 +141,17 @@ func (s *SQL) loadsOfLiveNodes(ctx context.Context) (map[string]int, error) {
 	loads := map[string]int{}
 	releasing := map[string]bool{}
 	now := time.Now()
-	err := s.each(ctx, "SELECT n.node, n.epoch, n.alive_until, COUNT(o.node) AS sagas FROM qiao_saga_node n LEFT JOIN qiao_saga_owner o ON o.node = n.node "+
-		"WHERE n.alive_until > ? GROUP BY n.node, n.epoch, n.alive_until", []any{now.Add(-s.cfg.Lease).UnixMilli()}, func(r *record) error {
-		switch node := r.text("node"); {
-		case strings.HasPrefix(node, placeholderPrefix):
+	const query = "SELECT n.node, n.epoch, n.alive_until, COUNT(o.node) AS sagas FROM qiao_saga_node n LEFT JOIN qiao_saga_owner o ON o.node = n.node " +
+		"WHERE n.alive_until > ? GROUP BY n.node, n.epoch, n.alive_until"
+	err := s.each(ctx, query, []any{now.Add(-s.cfg.Lease).UnixMilli()}, func(r *record) error {
+		node := r.text("node")
+		if strings.HasPrefix(node, placeholderPrefix) {
 			releasing[node] = true
-		case r.number("alive_until") > now.UnixMilli() && r.number("epoch")%adoptingStep == 0 || node == s.cfg.Node:
+			return nil
+		}
+		alive := r.number("alive_until") > now.UnixMilli()
+		aliveAndAdopting := alive && r.number("epoch")%adoptingStep == 0
+		if aliveAndAdopting || node == s.cfg.Node {
 			loads[node] = int(r.number("sagas"))
 		}
 		return nil

@@ -83,7 +83,10 @@ func (c *connection) use(ctx context.Context, f func() error) error {
 	}
 	err := f()
 	c.lastUsed = time.Now()
-	if err == nil || isRefusal(err) && !sqlerr.IsAny(err, ErrUnanswered, errNotRolledBack) {
+	if err == nil {
+		return nil
+	}
+	if isRefusal(err) && !sqlerr.IsAny(err, ErrUnanswered, errNotRolledBack) {
 		return err
 	}
 	c.drop()
@@ -140,7 +143,11 @@ const pingAfter = 5 * time.Millisecond
 // A running saga recovers from an unknown outcome by itself. So the extra round trip is made only if the group contains
 // a write whose error would reach the application, such as a start or a signal.
 func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
-	if time.Since(c.lastUsed) < pingAfter || !slices.ContainsFunc(group, func(r request) bool { return !r.fromRun }) {
+	if time.Since(c.lastUsed) < pingAfter {
+		return nil
+	}
+	errorReachesApplication := slices.ContainsFunc(group, func(r request) bool { return !r.fromRun })
+	if !errorReachesApplication {
 		return nil
 	}
 	ctx, cancel := c.limit(ctx)
@@ -180,7 +187,9 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 	before := c.store.conditionsOf(group, epoch)
 	var after []condition
 	if mode == patient {
-		before, after = before[:len(before)-1], before[len(before)-1:]
+		last := len(before) - 1 // The last condition is nodeInEpoch.
+		after = before[last:]
+		before = before[:last]
 	}
 	checks := stages(before)
 	ifLocked := waitForLocks

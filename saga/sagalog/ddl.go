@@ -27,7 +27,8 @@ func CreateTables(ctx context.Context, db *sql.DB) error {
 	if err != nil {
 		return err
 	}
-	script, err := DDL([]string{mysql: "mysql", postgresql: "postgresql", sqlite: "sqlite"}[d])
+	databaseNames := []string{mysql: "mysql", postgresql: "postgresql", sqlite: "sqlite"}
+	script, err := DDL(databaseNames[d])
 	if err != nil {
 		return err
 	}

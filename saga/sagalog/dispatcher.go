@@ -47,8 +47,11 @@ type dispatcher struct {
 	// finished receives a callback from each job that has ended. The callback runs in the dispatcher's goroutine.
 	finished chan func()
 
-	// heartbeatLate is true if a heartbeat is due and no connection has become idle within heartbeatPatience.
-	heartbeatDue, heartbeatLate, heartbeatRunning bool
+	// heartbeatDue is true from the heartbeat's tick until it has a connection. heartbeatRunning is true from then
+	// until it ends.
+	heartbeatDue, heartbeatRunning bool
+	// heartbeatLate is true if a heartbeat is due and no connection has become idle within heartbeatConnectionWait.
+	heartbeatLate bool
 	// connecting is true while a spare connection is being opened. That connection is already counted in open.
 	connecting bool
 
@@ -69,8 +72,14 @@ func (s *SQL) newDispatcher() *dispatcher {
 	if s.dialect == sqlite || s.shape.serializable {
 		writers = 1
 	}
-	return &dispatcher{s: s, writers: writers, idle: []*connection{s.newConnection()}, open: 1, finished: make(chan func()),
-		waits: s.countWaits()}
+	return &dispatcher{
+		s:        s,
+		writers:  writers,
+		idle:     []*connection{s.newConnection()},
+		open:     1,
+		finished: make(chan func()),
+		waits:    s.countWaits(),
+	}
 }
 
 // countWaits returns how often a user of the connection pool has had to wait for a connection so far. Slow reads count
@@ -138,7 +147,8 @@ func (d *dispatcher) run(ctx context.Context) {
 // close waits for the running jobs, closes all connections and releases their read slots.
 func (d *dispatcher) close() {
 	for len(d.idle) < d.open {
-		(<-d.finished)()
+		finish := <-d.finished
+		finish()
 	}
 	for _, c := range d.idle {
 		c.drop()
@@ -165,7 +175,12 @@ func (d *dispatcher) dispatch(ctx context.Context) {
 	if len(d.idle) > 0 || d.connecting || d.s.dialect == sqlite {
 		return
 	}
-	if d.heartbeatLate || len(d.queue) > 0 && d.open < d.allowed() && d.takeReadSlot() {
+	// A late heartbeat always gets a new connection. Queued entries get one only within the limits.
+	if d.heartbeatLate {
+		d.openSpare(ctx)
+		return
+	}
+	if len(d.queue) > 0 && d.open < d.allowed() && d.takeReadSlot() {
 		d.openSpare(ctx)
 	}
 }
@@ -186,9 +201,12 @@ func (d *dispatcher) start(job func(*connection) (finish func())) {
 // takeBack returns a connection to the idle list after its job. If the connection has failed or exceeds the allowed
 // number, takeBack closes it instead, unless it is the last connection.
 func (d *dispatcher) takeBack(c *connection) {
-	if n := d.established(); n > 1 && (c.conn == nil || n > d.allowed() && !d.heartbeatDue) {
-		d.closeSpare(c)
-		return
+	if n := d.established(); n > 1 {
+		failed := c.conn == nil
+		if failed || (n > d.allowed() && !d.heartbeatDue) {
+			d.closeSpare(c)
+			return
+		}
 	}
 	d.idle = append(d.idle, c)
 }
@@ -215,8 +233,13 @@ func (d *dispatcher) closeSpare(c *connection) {
 
 // closeSpares closes the spare connections that have been idle for spareIdle or that exceed the allowed number.
 func (d *dispatcher) closeSpares() {
-	for d.established() > 1 && len(d.idle) > 0 && (d.established() > d.allowed() || time.Since(d.idle[0].lastUsed) > spareIdle) {
-		d.closeSpare(d.idle[0])
+	for d.established() > 1 && len(d.idle) > 0 {
+		oldest := d.idle[0]
+		tooMany := d.established() > d.allowed()
+		if !tooMany && time.Since(oldest.lastUsed) <= spareIdle {
+			return
+		}
+		d.closeSpare(oldest)
 		d.idle = d.idle[1:]
 	}
 }
@@ -263,7 +286,10 @@ func (d *dispatcher) startGroup(ctx context.Context) {
 	d.start(func(c *connection) func() {
 		again := c.attempt(ctx, group, epoch, packed)
 		return func() {
-			again = slices.DeleteFunc(again, func(e *entry) bool { return !e.state.CompareAndSwap(sending, queued) })
+			again = slices.DeleteFunc(again, func(e *entry) bool {
+				requeued := e.state.CompareAndSwap(sending, queued) // This fails if the entry was abandoned.
+				return !requeued
+			})
 			d.queue = append(again, d.queue...)
 		}
 	})

@@ -33,7 +33,8 @@ const (
 // deleted the node's row. The epoch is less than the current Unix time in milliseconds, which a takeover stores in the
 // same column.
 func newEpoch(adopting bool) int64 {
-	epoch := (1 + rand.Int64N(1<<26)) * adoptingStep
+	const maxMultiple = 1 << 26
+	epoch := (1 + rand.Int64N(maxMultiple)) * adoptingStep
 	if !adopting {
 		epoch += epochStep
 	}
@@ -79,8 +80,10 @@ func (e *epochs) present() (epoch, term int64) {
 func (e *epochs) propose() int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.proposed = append(e.proposed[max(len(e.proposed)-maxProposed, 0):], newEpoch(e.adopting))
-	return e.proposed[len(e.proposed)-1]
+	epoch := newEpoch(e.adopting)
+	excess := max(len(e.proposed)-maxProposed, 0)
+	e.proposed = append(e.proposed[excess:], epoch)
+	return epoch
 }
 
 // confirm reports whether an epoch that was read from the node's row belongs to this process. If the epoch was proposed
@@ -122,8 +125,13 @@ func (s *SQL) Return(ctx context.Context) error {
 	}
 	defer s.epochs.changing.release()
 	err := s.beginEpoch(ctx, func(epoch, aliveUntil int64) error {
-		if aliveUntil != takenOver && !(s.epochs.returning && s.epochs.confirm(epoch)) {
-			return ErrFenced
+		if aliveUntil != takenOver {
+			// The row is in use. That is acceptable only if an earlier Return of this process wrote it, and its outcome
+			// was unknown.
+			isOwnRow := s.epochs.returning && s.epochs.confirm(epoch)
+			if !isOwnRow {
+				return ErrFenced
+			}
 		}
 		s.epochs.returning = true
 		s.epochs.nextTerm()
@@ -212,7 +220,8 @@ func (s *SQL) beginEpoch(ctx context.Context, allow func(epoch, aliveUntil int64
 			return err
 		}
 		var epoch, until int64
-		err = c.QueryRowContext(ctx, s.q("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), s.cfg.Node).Scan(&epoch, &until)
+		query := s.q("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?" + s.forUpdate())
+		err = c.QueryRowContext(ctx, query, s.cfg.Node).Scan(&epoch, &until)
 		if err != nil {
 			return err
 		}
@@ -242,10 +251,13 @@ func (s *SQL) checkEpoch(ctx context.Context) error {
 		own = s.epochs.confirm(r.number("epoch"))
 		return nil
 	})
-	if err == nil && !own {
+	if err != nil {
+		return err
+	}
+	if !own {
 		return s.fenced()
 	}
-	return err
+	return nil
 }
 
 // lockNode performs the check of checkEpoch inside a transaction. It takes a shared lock on the node's row, so the
@@ -253,10 +265,16 @@ func (s *SQL) checkEpoch(ctx context.Context) error {
 func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
 	var epoch int64
 	err := c.QueryRowContext(ctx, s.q(epochQuery+s.forShare()), s.cfg.Node).Scan(&epoch)
-	if errors.Is(err, sql.ErrNoRows) || err == nil && !s.epochs.confirm(epoch) {
+	if errors.Is(err, sql.ErrNoRows) {
 		return s.fenced()
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	if !s.epochs.confirm(epoch) {
+		return s.fenced()
+	}
+	return nil
 }
 
 // heartbeat renews the node's lease. If heartbeats keep failing, the lease expires, and another node may take over the
@@ -273,9 +291,14 @@ func (c *connection) heartbeat(ctx context.Context) {
 				return err
 			}
 			renewed, err = result.RowsAffected()
-			if err != nil || renewed > 0 {
+			if err != nil {
 				return err
 			}
+			if renewed > 0 {
+				return nil
+			}
+			// The node's row does not have this epoch. If this process has proposed the stored epoch, confirm makes it
+			// the current epoch for the next attempt.
 			err = c.scan(ctx, statement{epochQuery, []any{s.cfg.Node}}, &epoch)
 			s.epochs.confirm(epoch)
 			if errors.Is(err, sql.ErrNoRows) {

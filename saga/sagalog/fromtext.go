@@ -63,12 +63,14 @@ func (r *record) textView(column string) any {
 	if !strings.Contains(text, textMark) {
 		return nil
 	}
-	view, _ := decodeValue(markable.ReplaceAllStringFunc(text, func(token string) string {
+	quoteMarked := func(token string) string {
 		if scalar, ok := strings.CutSuffix(token, textMark); ok {
 			quoted, _ := json.Marshal(scalar)
 			return string(quoted)
 		}
 		return token
-	})) // record.value reports the error if the column is not valid JSON.
+	}
+	// The error is ignored here, because record.value reports it if the column is not valid JSON.
+	view, _ := decodeValue(markable.ReplaceAllStringFunc(text, quoteMarked))
 	return view
 }

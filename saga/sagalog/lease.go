@@ -70,9 +70,13 @@ func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
 		return nil, nil, err
 	}
 	definitions, err := s.adoptable(ctx)
-	if err != nil || len(definitions) == 0 {
+	if err != nil {
 		return nil, nil, err
 	}
+	if len(definitions) == 0 {
+		return nil, nil, nil
+	}
+
 	select {
 	case <-time.After(s.cfg.Lease / 2):
 	case <-s.closed:
@@ -157,12 +161,18 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 		if err != nil {
 			return err
 		}
-		if n, err := result.RowsAffected(); err != nil || n == 0 {
+		updated, err := result.RowsAffected()
+		if err != nil {
 			return err
 		}
+		if updated == 0 { // The node's row has changed since it was read, for example by a heartbeat.
+			return nil
+		}
+
 		in, args := inList(definitions)
-		ids, err = scanStrings(c.QueryContext(ctx, s.q("SELECT o.machine_inst_id FROM qiao_saga_owner o "+
-			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ? AND i.machine_id IN "+in), append([]any{from.node}, args...)...))
+		query := s.q("SELECT o.machine_inst_id FROM qiao_saga_owner o " +
+			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ? AND i.machine_id IN " + in)
+		ids, err = scanStrings(c.QueryContext(ctx, query, append([]any{from.node}, args...)...))
 		if err != nil {
 			return err
 		}
@@ -181,8 +191,8 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 func (s *SQL) transfer(ctx context.Context, c *sql.Conn, ids []string, from, to string) error {
 	for some := range slices.Chunk(ids, loadChunk) {
 		in, args := inList(some)
-		if _, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_owner SET node = ? WHERE node = ? AND machine_inst_id IN "+in),
-			append([]any{to, from}, args...)...); err != nil {
+		update := s.q("UPDATE qiao_saga_owner SET node = ? WHERE node = ? AND machine_inst_id IN " + in)
+		if _, err := c.ExecContext(ctx, update, append([]any{to, from}, args...)...); err != nil {
 			return err
 		}
 	}
@@ -214,15 +224,25 @@ func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?)", s.cfg.Node, s.placeholder())
-	if err == nil {
-		err = s.checkEpoch(ctx)
-	}
+	ids, err := s.readOwnedIDs(ctx)
 	if errors.Is(err, ErrFenced) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("saga log: interrupted instances: %w", err)
+	}
+	return ids, nil
+}
+
+// readOwnedIDs reads the ids for ownedIDs. It returns ErrFenced if this process has been fenced off by the end of the
+// read.
+func (s *SQL) readOwnedIDs(ctx context.Context) ([]string, error) {
+	ids, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?)", s.cfg.Node, s.placeholder())
+	if err != nil {
+		return nil, err
+	}
+	if err := s.checkEpoch(ctx); err != nil {
+		return nil, err
 	}
 	return ids, nil
 }
@@ -234,8 +254,11 @@ func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 // Unreadable values are omitted here; Load reports them.
 func (s *SQL) loadOwned(ctx context.Context, ids []string) ([]*machine.Log, error) {
 	logs, err := s.loadAll(ctx, ids, true)
-	if err != nil || len(logs) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(logs) == 0 {
+		return nil, nil
 	}
 	own, err := s.ownedIDs(ctx)
 	if err != nil {

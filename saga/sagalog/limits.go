@@ -173,8 +173,11 @@ func (r *limits) escaped(text string) string {
 		switch {
 		case c <= r.maxRune:
 			b.WriteRune(c)
-		case c > 0xffff:
-			fmt.Fprintf(&b, `\u%04x\u%04x`, 0xd800+(c-0x10000)>>10, 0xdc00+(c-0x10000)&0x3ff)
+		case c > 0xffff: // JSON writes this character as a UTF-16 surrogate pair.
+			offset := c - 0x10000
+			high := 0xd800 + (offset >> 10)
+			low := 0xdc00 + (offset & 0x3ff)
+			fmt.Fprintf(&b, `\u%04x\u%04x`, high, low)
 		default:
 			fmt.Fprintf(&b, `\u%04x`, c)
 		}

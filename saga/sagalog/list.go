@@ -151,25 +151,42 @@ func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
 			s.StepsInDoubt = append(s.StepsInDoubt, r.Name)
 		}
 	}
-	for _, r := range log.Rows {
-		if history.Kind(r.Type) == history.Signal && r.Status == machine.Running && s.State != StateRunning && s.State != StateHalted {
-			s.UnreadSignals = append(s.UnreadSignals, SignalOf(r, i))
+	if s.State != StateRunning && s.State != StateHalted {
+		for _, r := range log.Rows {
+			if history.Kind(r.Type) == history.Signal && r.Status == machine.Running {
+				s.UnreadSignals = append(s.UnreadSignals, SignalOf(r, i))
+			}
 		}
 	}
+	return s, f.matches(&s, i, d)
+}
+
+// matches reports whether a saga matches all fields of the filter except BusinessKey.
+func (f Filter) matches(s *Summary, i *machine.Instance, d Definition) bool {
 	name := d.Name
 	if d.Type == Code {
 		name = strings.TrimSuffix(name, "@"+d.Version)
 	}
-	matches := (f.State == "" || f.State == s.State) && (f.Name == "" || f.Name == name) && (f.Tenant == "" || f.Tenant == i.Tenant) &&
-		(!f.InDoubt || len(s.StepsInDoubt) > 0) && (!f.UnreadSignals || len(s.UnreadSignals) > 0) &&
-		(i.ParentID == "" || f.InDoubt || f.UnreadSignals)
-	return s, matches
+	switch {
+	case f.State != "" && f.State != s.State,
+		f.Name != "" && f.Name != name,
+		f.Tenant != "" && f.Tenant != i.Tenant,
+		f.InDoubt && len(s.StepsInDoubt) == 0,
+		f.UnreadSignals && len(s.UnreadSignals) == 0:
+		return false
+	}
+	includeNested := f.InDoubt || f.UnreadSignals
+	return i.ParentID == "" || includeNested
 }
 
 // undoFailure returns the value of Summary.UndoFailure, or "" if no compensation is in a failed state.
 func undoFailure(h *history.History) string {
 	for _, r := range slices.Backward(h.Rows()) {
-		if r.IsCompensation() && r.Failure != nil && h.Undo(&machine.Row{ID: r.CompensatedFor}).Status != machine.Succeeded {
+		if !r.IsCompensation() || r.Failure == nil {
+			continue
+		}
+		latestUndo := h.Undo(&machine.Row{ID: r.CompensatedFor})
+		if latestUndo.Status != machine.Succeeded {
 			return r.Name + ": " + r.Failure.Message
 		}
 	}
@@ -214,7 +231,8 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 	}
 	readNotices := sync.OnceValues(func() (map[string][]machine.Notice, error) { return s.retryNotices(ctx) })
 	definitions := map[string]Definition{}
-	for before := ""; ; {
+	before := "" // the last id of the previous page
+	for {
 		ids, err := s.pageOf(ctx, f, before)
 		if err != nil {
 			return fmt.Errorf("saga log: list sagas: %w", err)
@@ -237,14 +255,17 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 				definitions[id] = d
 			}
 			found, matches := f.summarize(log, definitions[id])
-			if matches && found.UndoFailure != "" {
+			if !matches {
+				continue
+			}
+			if found.UndoFailure != "" {
 				notices, err := readNotices()
 				if err != nil {
 					return err
 				}
 				found.Retrying = len(retriesOf(log.Instance, notices[found.ID])) > 0
 			}
-			if matches && !yield(found) {
+			if !yield(found) {
 				return nil
 			}
 		}
@@ -293,7 +314,11 @@ func (m *Memory) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
 			log, _ := m.Load(ctx, id) // This cannot fail, because a Memory never deletes an instance.
 			d, _ := m.ByID(ctx, log.Instance.MachineID)
 			found, matches := f.summarize(log, d)
-			if matches && (f.BusinessKey == "" || f.BusinessKey == found.BusinessKey) && !yield(found, nil) {
+			keyMatches := f.BusinessKey == "" || f.BusinessKey == found.BusinessKey
+			if !matches || !keyMatches {
+				continue
+			}
+			if !yield(found, nil) {
 				return
 			}
 		}

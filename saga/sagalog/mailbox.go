@@ -62,7 +62,8 @@ func (m *Memory) EarlySignals(_ context.Context, tenant string) (all []Signal, e
 // appendEarly appends the signal in a mailbox row to all, if the signal is still waiting and belongs to the tenant. An
 // empty tenant matches all rows.
 func appendEarly(all []Signal, r *machine.Row, tenant string) []Signal {
-	if r.Finished() || tenant != "" && r.ServiceName != tenant {
+	otherTenant := tenant != "" && r.ServiceName != tenant
+	if r.Finished() || otherTenant {
 		return all
 	}
 	return append(all, SignalOf(r, &machine.Instance{BusinessKey: r.BusinessKey}))

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -33,8 +34,13 @@ type rowKey struct{ instance, key string }
 
 // NewMemory returns an empty Memory.
 func NewMemory() *Memory {
-	return &Memory{instances: map[string]*machine.Log{}, children: map[string][]string{}, rows: map[rowKey]int{},
-		pending: map[rowKey]map[int]bool{}, mailboxes: map[string]*machine.Log{}}
+	return &Memory{
+		instances: map[string]*machine.Log{},
+		children:  map[string][]string{},
+		rows:      map[rowKey]int{},
+		pending:   map[rowKey]map[int]bool{},
+		mailboxes: map[string]*machine.Log{},
+	}
 }
 
 // Write implements Store.
@@ -42,15 +48,17 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if i := b.Insert; i != nil {
-		if m.instances[i.ID] != nil || i.BusinessKey != "" && m.find(i.Tenant, i.BusinessKey) != nil {
+		if m.instances[i.ID] != nil || (i.BusinessKey != "" && m.find(i.Tenant, i.BusinessKey) != nil) {
 			return fmt.Errorf("instance %s, business key %q: %w", i.ID, i.BusinessKey, ErrExists)
 		}
 		m.insert(i)
 	}
-	if i := b.Restart; i != nil && (m.instances[i.ID] == nil || !m.instances[i.ID].Instance.Updated.Equal(b.Before)) {
+
+	// Check that no other run has restarted the instance, and that the new rows do not exist yet.
+	if i := b.Restart; i != nil && (m.instances[i.ID] == nil || !m.updatedAt(i.ID, b.Before)) {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
-	if i := b.Finish; i != nil && b.Restart == nil && !m.instances[i.ID].Instance.Updated.Equal(i.Updated) {
+	if i := b.Finish; i != nil && b.Restart == nil && !m.updatedAt(i.ID, i.Updated) {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
 	for _, r := range b.Begun {
@@ -59,10 +67,11 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		}
 	}
 	for _, i := range []*machine.Instance{b.Guard, b.Note} {
-		if i != nil && b.Restart == nil && !m.instances[i.ID].Instance.Updated.Equal(i.Updated) {
+		if i != nil && b.Restart == nil && !m.updatedAt(i.ID, i.Updated) {
 			return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 		}
 	}
+
 	for _, i := range []*machine.Instance{b.Restart, b.Note, b.Finish} {
 		if i != nil {
 			m.instances[i.ID].Instance = copyInstance(i)
@@ -74,6 +83,11 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		}
 	}
 	return nil
+}
+
+// updatedAt reports whether the stored instance, which must exist, has the Updated time t.
+func (m *Memory) updatedAt(id string, t time.Time) bool {
+	return m.instances[id].Instance.Updated.Equal(t)
 }
 
 // put inserts or replaces a copy of the row, and updates the indexes. If the row's instance does not exist, the row
@@ -88,12 +102,17 @@ func (m *Memory) put(r *machine.Row) {
 	own.Compensation = ""
 	n, known := m.rows[rowKey{r.InstanceID, r.ID}]
 	if !known {
-		n, log.Rows = len(log.Rows), append(log.Rows, nil)
+		n = len(log.Rows)
+		log.Rows = append(log.Rows, nil)
 		m.rows[rowKey{r.InstanceID, r.ID}] = n
 	}
 	log.Rows[n] = &own
-	switch key := (rowKey{r.InstanceID, r.Name}); {
-	case history.Kind(r.Type) != history.Signal:
+
+	if history.Kind(r.Type) != history.Signal {
+		return
+	}
+	key := rowKey{r.InstanceID, r.Name}
+	switch {
 	case r.Status != machine.Running:
 		delete(m.pending[key], n)
 	case len(m.pending[key]) == 0:
@@ -113,7 +132,8 @@ func (m *Memory) insert(i *machine.Instance) {
 
 func copyInstance(i *machine.Instance) *machine.Instance {
 	own := *i
-	own.StartParams, own.EndParams = maps.Clone(i.StartParams), maps.Clone(i.EndParams)
+	own.StartParams = maps.Clone(i.StartParams)
+	own.EndParams = maps.Clone(i.EndParams)
 	return &own
 }
 
@@ -170,12 +190,14 @@ func (m *Memory) Signals(_ context.Context, ids []string) ([]*machine.Row, error
 	defer m.mu.Unlock()
 	var rows []*machine.Row
 	for _, id := range ids {
-		if log := m.logOf(id); log != nil {
-			for _, r := range log.Rows {
-				if history.Kind(r.Type) == history.Signal && r.Status == machine.Running {
-					own := *r
-					rows = append(rows, &own)
-				}
+		log := m.logOf(id)
+		if log == nil {
+			continue
+		}
+		for _, r := range log.Rows {
+			if history.Kind(r.Type) == history.Signal && r.Status == machine.Running {
+				own := *r
+				rows = append(rows, &own)
 			}
 		}
 	}

@@ -53,7 +53,8 @@ func (s *SQL) Notices(ctx context.Context, kinds ...machine.NoticeKind) (all []m
 	for _, kind := range kinds {
 		quoted = append(quoted, "'"+strings.ReplaceAll(string(kind), "'", "''")+"'")
 	}
-	err = s.each(ctx, "SELECT machine_inst_id, node FROM qiao_saga_owner WHERE node IN ("+strings.Join(quoted, ", ")+")", nil, func(r *record) error {
+	query := "SELECT machine_inst_id, node FROM qiao_saga_owner WHERE node IN (" + strings.Join(quoted, ", ") + ")"
+	err = s.each(ctx, query, nil, func(r *record) error {
 		key := r.text("machine_inst_id")
 		if at := strings.LastIndexByte(key, '#'); at >= 0 {
 			all = append(all, machine.Notice{Kind: machine.NoticeKind(r.text("node")), Instance: key[:at], Tag: key[at+1:]})
@@ -84,8 +85,11 @@ func (s *SQL) RemoveNotices(ctx context.Context, notices []machine.Notice) error
 // RequestUndo implements NoticeBoard. It locks the instance's row, so the request is stored either before or after the
 // write that ends the saga.
 func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machine.Notice) (bool, error) {
-	readers, err := s.column(ctx, fmt.Sprintf("SELECT n.node FROM qiao_saga_owner o JOIN qiao_saga_node n ON n.node = o.node "+
-		"WHERE o.machine_inst_id = ? AND (n.epoch %% %d = 0 OR n.alive_until < ? OR n.node%s)", epochStep, likePlaceholder), i.ID, time.Now().UnixMilli())
+	// The notice will be read if the saga's node reads notices (see epochStep), or if the saga is going to be adopted
+	// because its node has expired or has released it.
+	query := fmt.Sprintf("SELECT n.node FROM qiao_saga_owner o JOIN qiao_saga_node n ON n.node = o.node "+
+		"WHERE o.machine_inst_id = ? AND (n.epoch %% %d = 0 OR n.alive_until < ? OR n.node%s)", epochStep, likePlaceholder)
+	readers, err := s.column(ctx, query, i.ID, time.Now().UnixMilli())
 	if err != nil {
 		return false, fmt.Errorf("saga log: owner of instance %s: %w", i.ID, err)
 	}
@@ -115,8 +119,10 @@ func (s *SQL) Instances(ctx context.Context, ids []string) (all []*machine.Insta
 	const columns = "id, machine_id, business_key, gmt_end, status, compensation_status, is_running, gmt_updated, excep"
 	for some := range slices.Chunk(ids, purgeChunk) {
 		in, args := inList(some)
-		err := s.each(ctx, "SELECT "+columns+" FROM {p}state_machine_inst WHERE id IN "+in, args,
-			func(r *record) error { all = append(all, r.instance()); return nil })
+		err := s.each(ctx, "SELECT "+columns+" FROM {p}state_machine_inst WHERE id IN "+in, args, func(r *record) error {
+			all = append(all, r.instance())
+			return nil
+		})
 		if err != nil {
 			return nil, fmt.Errorf("saga log: read instances: %w", err)
 		}

@@ -39,7 +39,10 @@ func (s *SQL) pack(build oneStatement, group []request, epoch int64) (statement,
 		return statement{}, false
 	}
 	packed, ok := build(group, conditions)
-	return packed, ok && len(packed.text)+size(packed.args) < s.limits.packet/2
+	if !ok {
+		return packed, false
+	}
+	return packed, len(packed.text)+size(packed.args) < s.limits.packet/2
 }
 
 // chooseOneStatement sets s.buildSingleStatement to the first construct that the database supports, together with any
@@ -52,15 +55,28 @@ func (s *SQL) chooseOneStatement(ctx context.Context) {
 		row := &machine.Row{ID: "probe", InstanceID: "probe", Name: "probe", Started: time.Now(), Status: machine.Running}
 		probe, err := s.requestOf(&machine.Batch{Guard: &machine.Instance{ID: "probe"}, Begun: []*machine.Row{row}})
 		packed, ok := s.pack(build, []request{probe}, -1)
-		return err == nil && ok && c.connect(ctx) == nil && errors.Is(c.sendPacked(ctx, packed), errCondition)
+		if err != nil || !ok {
+			return false
+		}
+		if err := c.connect(ctx); err != nil {
+			return false
+		}
+		return errors.Is(c.sendPacked(ctx, packed), errCondition)
 	}
-	switch {
-	case !s.session.limited || !s.shape.standard:
-	case s.dialect == postgresql:
+
+	if !s.session.limited || !s.shape.standard {
+		return
+	}
+	if s.dialect == postgresql {
 		if understands(s.withQueries) {
 			s.atOnce = s.withQueries
 		}
-	case !s.autocommits(ctx):
+		return
+	}
+	if !s.autocommits(ctx) {
+		return
+	}
+	switch {
 	case understands(s.compoundStatement):
 		s.atOnce = s.compoundStatement
 	case understands(s.rowUpsert):
@@ -79,10 +95,18 @@ func (s *SQL) autocommits(ctx context.Context) bool {
 // other error may have occurred during the commit, which leaves the outcome unknown.
 func certainlyFailed(err error) bool {
 	const mysqlSignal = 1644 // returned when a trigger rejects a row
+	switch {
+	case sqlerr.Duplicate(err), sqlerr.BadValue(err), sqlerr.MySQLNumber(err) == mysqlSignal:
+		return true
+	case sqlerr.LockTimeout(err), sqlerr.Deadlock(err):
+		return true
+	case sqlerr.NoTable(err), sqlerr.Denied(err), sqlerr.ReadOnly(err):
+		return true
+	}
+	// The SQLSTATE classes are: 23 for a violated constraint, 42 for a syntax or access error, and P0 for an error in
+	// PL/pgSQL.
 	state := sqlerr.SQLState(err)
-	return sqlerr.Duplicate(err) || sqlerr.BadValue(err) || sqlerr.LockTimeout(err) || sqlerr.Deadlock(err) ||
-		sqlerr.NoTable(err) || sqlerr.Denied(err) || sqlerr.ReadOnly(err) || sqlerr.MySQLNumber(err) == mysqlSignal ||
-		strings.HasPrefix(state, "23") || strings.HasPrefix(state, "42") || strings.HasPrefix(state, "P0")
+	return strings.HasPrefix(state, "23") || strings.HasPrefix(state, "42") || strings.HasPrefix(state, "P0")
 }
 
 // compoundStatement is the oneStatement for MariaDB. It wraps the ordinary statements of a transaction in a BEGIN NOT
@@ -118,7 +142,8 @@ const mysqlNullRefused = 1048
 // steps, and updates the rows of the finished steps.
 func (s *SQL) rowUpsert(group []request, conditions []condition) (statement, bool) {
 	byKind := groupByKind(group)
-	if slices.ContainsFunc(group, func(r request) bool { return !r.changesOnlyRows() }) || touchesARowTwice(byKind) {
+	hasOtherChanges := slices.ContainsFunc(group, func(r request) bool { return !r.changesOnlyRows() })
+	if hasOtherChanges || touchesARowTwice(byKind) {
 		return statement{}, false
 	}
 	columns := slices.Concat(templates[insertRow].columns, []string{"excep", "output_params"})
@@ -147,9 +172,10 @@ func (s *SQL) rowUpsert(group []request, conditions []condition) (statement, boo
 	}
 	// A row without gmt_end is a new row, and must not be a duplicate. If it is, the statement assigns NULL to status
 	// and so fails.
-	return statement{"INSERT INTO " + rowTable + " (" + strings.Join(columns, ", ") + ") VALUES " + strings.Join(rows, ", ") +
+	text := "INSERT INTO " + rowTable + " (" + strings.Join(columns, ", ") + ") VALUES " + strings.Join(rows, ", ") +
 		" ON DUPLICATE KEY UPDATE status = IF(VALUES(gmt_end) IS NULL, NULL, VALUES(status)), gmt_end = VALUES(gmt_end), " +
-		"excep = VALUES(excep), output_params = VALUES(output_params), gmt_updated = VALUES(gmt_updated)", args}, len(rows) > 0
+		"excep = VALUES(excep), output_params = VALUES(output_params), gmt_updated = VALUES(gmt_updated)"
+	return statement{text, args}, len(rows) > 0
 }
 
 // changesOnlyRows reports whether the request only inserts and ends rows of steps or signals.
@@ -209,12 +235,14 @@ func (s *SQL) withQueries(group []request, conditions []condition) (statement, b
 	}
 	var p jsonParameters
 	text := fmt.Sprintf("WITH checked AS (SELECT set_config('lock_timeout', '%d', true) IS NOT NULL", lockTimeout.Milliseconds())
+	// The conditions are sorted by kind. Each iteration adds one check for all conditions of one kind.
 	for len(conditions) > 0 {
 		kind := conditions[0].kind
 		r := rules[kind]
 		var keys []map[string]any
-		for ; len(conditions) > 0 && conditions[0].kind == kind; conditions = conditions[1:] {
+		for len(conditions) > 0 && conditions[0].kind == kind {
 			keys = append(keys, named(r.key, conditions[0].key))
+			conditions = conditions[1:]
 		}
 		violated := " IS NOT NULL"
 		if r.exists {

@@ -80,7 +80,8 @@ func (s *SQL) forgetLost(ctx context.Context) error {
 	defer s.adopted.changing.release()
 	for ids := range slices.Chunk(s.adopted.list(), purgeChunk) {
 		in, args := inList(ids)
-		owned, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE machine_inst_id IN "+in+" AND node = ?", append(args, s.cfg.Node)...)
+		query := "SELECT machine_inst_id FROM qiao_saga_owner WHERE machine_inst_id IN " + in + " AND node = ?"
+		owned, err := s.column(ctx, query, append(args, s.cfg.Node)...)
 		if err != nil {
 			return fmt.Errorf("saga log: read the owners of adopted sagas: %w", err)
 		}
@@ -100,17 +101,26 @@ func (s *SQL) forgetLost(ctx context.Context) error {
 // If the instance's gmt_updated is older than the time in the batch, no engine has taken it over. Instead, the database
 // has lost its most recent writes, and the owner row is kept.
 func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
-	id, known := b.Instance().ID, b.Instance().Updated
+	id := b.Instance().ID
+	known := b.Instance().Updated
 	if b.Restart != nil {
 		known = b.Before
 	}
 	var updated time.Time
-	err := s.each(ctx, "SELECT i.gmt_updated FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id "+
-		"WHERE o.machine_inst_id = ? AND o.node = ? AND NOT "+isCode, []any{id, s.cfg.Node}, func(r *record) error {
+	const query = "SELECT i.gmt_updated FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id " +
+		"WHERE o.machine_inst_id = ? AND o.node = ? AND NOT " + isCode
+	err := s.each(ctx, query, []any{id, s.cfg.Node}, func(r *record) error {
 		updated = r.time("gmt_updated")
 		return nil
 	})
-	if err != nil || !updated.After(known) || s.lockAdopted(ctx) != nil {
+	if err != nil {
+		return
+	}
+	if !updated.After(known) {
+		return
+	}
+
+	if err := s.lockAdopted(ctx); err != nil {
 		return
 	}
 	defer s.adopted.changing.release()
@@ -146,14 +156,15 @@ func (o orphan) adoptable() bool { return o.inCode || goID.MatchString(o.ID) }
 
 // readOrphans lists the orphans among the instances that match an SQL condition.
 func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (all []orphan, err error) {
-	err = s.each(ctx, "SELECT i.id, i.machine_id, i.business_key, i.gmt_updated, "+isCode+" AS in_code FROM {p}state_machine_inst i WHERE "+condition+
-		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.machine_inst_id = i.id)",
-		append(args, true), func(r *record) error {
-			if o := (orphan{r.instance(), r.flag("in_code")}); o.inCode || time.Since(o.Updated) > javaTimeout {
-				all = append(all, o)
-			}
-			return nil
-		})
+	query := "SELECT i.id, i.machine_id, i.business_key, i.gmt_updated, " + isCode + " AS in_code FROM {p}state_machine_inst i WHERE " + condition +
+		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.machine_inst_id = i.id)"
+	err = s.each(ctx, query, append(args, true), func(r *record) error {
+		o := orphan{r.instance(), r.flag("in_code")}
+		if o.inCode || time.Since(o.Updated) > javaTimeout {
+			all = append(all, o)
+		}
+		return nil
+	})
 	return all, err
 }
 
@@ -199,7 +210,8 @@ func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
 		}
 	}
 	s.orphans.mu.Lock()
-	ids, err := s.orphans.ids, s.orphans.err
+	ids := s.orphans.ids
+	err = s.orphans.err
 	s.orphans.err = nil
 	s.orphans.mu.Unlock()
 	if err != nil {

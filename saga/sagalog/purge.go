@@ -71,19 +71,24 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
 	args := []any{s.stamp(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
 	page := fmt.Sprintf("SELECT id, %s AS is_old FROM {p}state_machine_inst WHERE id > ? ORDER BY id LIMIT %d", old, purgePage)
-	for last, more := "", true; more; {
+	last := "" // the id of the last instance that was examined
+	for {
 		var ids []string
-		more = false
+		more := false
 		err := s.each(ctx, page, append(args, last), func(r *record) error {
 			last = r.text("id")
 			more = true
-			if _, kept := slices.BinarySearch(keep, last); r.flag("is_old") && !kept {
+			_, kept := slices.BinarySearch(keep, last)
+			if r.flag("is_old") && !kept {
 				ids = append(ids, last)
 			}
 			return nil
 		})
 		if err != nil {
 			return deleted, err
+		}
+		if !more {
+			return deleted, nil
 		}
 		for some := range slices.Chunk(ids, purgeChunk) {
 			n, err := s.deleteIf(ctx, some, old+" = 1", args)
@@ -93,7 +98,6 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 			deleted += n
 		}
 	}
-	return deleted, nil
 }
 
 // followedUp returns the ids of the finished instances that still have pending work: their compensation is being
@@ -142,13 +146,19 @@ func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args
 			}
 		}
 		in, keys := inList(ids)
-		ids, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE id IN "+in+" AND "+condition+s.forUpdate()),
-			append(keys, args...)...))
-		deleted = len(ids)
-		for err == nil && len(ids) > 0 {
-			ids, err = s.deleteInstances(ctx, c, ids)
+		query := s.q("SELECT id FROM {p}state_machine_inst WHERE id IN " + in + " AND " + condition + s.forUpdate())
+		remaining, err := scanStrings(c.QueryContext(ctx, query, append(keys, args...)...))
+		deleted = len(remaining)
+		if err != nil {
+			return err
 		}
-		return err
+		for len(remaining) > 0 {
+			remaining, err = s.deleteInstances(ctx, c, remaining)
+			if err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	return deleted, err
 }
@@ -174,13 +184,16 @@ func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (r
 	for i, id := range args {
 		ends[i] = id.(string) + overflowSuffix
 	}
-	for _, d := range []struct {
+	deletions := []struct {
 		from string
 		args []any
 	}{
-		{"{p}state_inst WHERE machine_inst_id", args}, {"{p}state_inst WHERE machine_inst_id", ends},
-		{"qiao_saga_owner WHERE machine_inst_id", args}, {"{p}state_machine_inst WHERE id", args},
-	} {
+		{"{p}state_inst WHERE machine_inst_id", args},
+		{"{p}state_inst WHERE machine_inst_id", ends},
+		{"qiao_saga_owner WHERE machine_inst_id", args},
+		{"{p}state_machine_inst WHERE id", args},
+	}
+	for _, d := range deletions {
 		if _, err := c.ExecContext(ctx, s.q("DELETE FROM "+d.from+" IN "+in), d.args...); err != nil {
 			return nil, err
 		}
@@ -229,11 +242,11 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 		epoch, until int64
 	}
 	var nodes []silentNode
-	err := s.each(ctx, "SELECT node, epoch, alive_until FROM qiao_saga_node WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)"+idle,
-		[]any{limit, takenOver, limit}, func(r *record) error {
-			nodes = append(nodes, silentNode{r.text("node"), r.number("epoch"), r.number("alive_until")})
-			return nil
-		})
+	const query = "SELECT node, epoch, alive_until FROM qiao_saga_node WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)" + idle
+	err := s.each(ctx, query, []any{limit, takenOver, limit}, func(r *record) error {
+		nodes = append(nodes, silentNode{r.text("node"), r.number("epoch"), r.number("alive_until")})
+		return nil
+	})
 	if err != nil {
 		return err
 	}
@@ -241,16 +254,18 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 		statement := "DELETE FROM qiao_saga_node"
 		args := []any{}
 		if n.until == takenOver && n.epoch < counts {
-			statement, args = "UPDATE qiao_saga_node SET epoch = ?", []any{now.UnixMilli()}
+			statement = "UPDATE qiao_saga_node SET epoch = ?"
+			args = []any{now.UnixMilli()}
 		}
 		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 			// Every transaction that assigns an instance to the node locks this row, so the next statement sees all of
 			// the node's instances.
 			_, err := scanStrings(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), n.name))
-			if err == nil {
-				_, err = c.ExecContext(ctx, s.q(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+idle),
-					append(args, n.name, n.epoch, n.until)...)
+			if err != nil {
+				return err
 			}
+			_, err = c.ExecContext(ctx, s.q(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+idle),
+				append(args, n.name, n.epoch, n.until)...)
 			return err
 		})
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -44,11 +45,11 @@ func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
 		return nil, err
 	}
 	logs, err := s.loadAll(ctx, []string{id}, false)
-	if err == nil && len(logs) == 0 {
-		err = fmt.Errorf("saga log: instance %s: %w", id, ErrNotFound)
-	}
 	if err != nil {
 		return nil, err
+	}
+	if len(logs) == 0 {
+		return nil, fmt.Errorf("saga log: instance %s: %w", id, ErrNotFound)
 	}
 	return logs[0], nil
 }
@@ -59,11 +60,11 @@ func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.L
 		return nil, err
 	}
 	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key IN (?, ?) AND tenant_id = ?", key, shortKey(key), tenant)
-	if err == nil && len(ids) == 0 {
-		err = ErrNotFound
-	}
 	if err != nil {
 		return nil, fmt.Errorf("saga log: business key %q: %w", key, err)
+	}
+	if len(ids) == 0 {
+		return nil, fmt.Errorf("saga log: business key %q: %w", key, ErrNotFound)
 	}
 	return s.Load(ctx, ids[0])
 }
@@ -83,16 +84,18 @@ func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
 // Signals implements Store.
 func (s *SQL) Signals(ctx context.Context, ids []string) ([]*machine.Row, error) {
 	var all []*machine.Row
-	for len(ids) > 0 {
-		n := min(len(ids), loadChunk)
-		in, args := inList(ids[:n])
-		err := s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE machine_inst_id IN "+in+
-			" AND type = ? AND status = ? ORDER BY gmt_started, id", append(args, string(history.Signal), string(machine.Running)),
-			func(r *record) error { all = append(all, r.row()); return nil })
+	for chunk := range slices.Chunk(ids, loadChunk) {
+		in, args := inList(chunk)
+		args = append(args, string(history.Signal), string(machine.Running))
+		query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + in +
+			" AND type = ? AND status = ? ORDER BY gmt_started, id"
+		err := s.each(ctx, query, args, func(r *record) error {
+			all = append(all, r.row())
+			return nil
+		})
 		if err != nil {
 			return nil, fmt.Errorf("saga log: signals: %w", err)
 		}
-		ids = ids[n:]
 	}
 	return all, nil
 }
@@ -112,14 +115,12 @@ const loadChunk = 200
 // of failing, so that one corrupt instance does not prevent the other instances from being loaded.
 func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machine.Log, error) {
 	var all []*machine.Log
-	for len(ids) > 0 {
-		n := min(len(ids), loadChunk)
-		chunk, err := s.loadChunk(ctx, ids[:n], partly)
+	for chunk := range slices.Chunk(ids, loadChunk) {
+		logs, err := s.loadChunk(ctx, chunk, partly)
 		if err != nil {
 			return nil, fmt.Errorf("saga log: read instances: %w", err)
 		}
-		all = append(all, chunk...)
-		ids = ids[n:]
+		all = append(all, logs...)
 	}
 	return all, nil
 }
@@ -144,7 +145,9 @@ func (s *SQL) loadChunk(ctx context.Context, ids []string, partly bool) ([]*mach
 	if err != nil {
 		return nil, err
 	}
-	err = s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE machine_inst_id IN "+in+" ORDER BY gmt_started, id", args, func(r *record) error {
+
+	query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + in + " ORDER BY gmt_started, id"
+	err = s.each(ctx, query, args, func(r *record) error {
 		row := r.row()
 		if log := byID[row.InstanceID]; log != nil {
 			log.Rows = append(log.Rows, row)
@@ -168,7 +171,8 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 	}
 	texts := map[string]string{}
 	in, args := inList(ids)
-	err := s.each(ctx, "SELECT id, machine_inst_id, input_params FROM {p}state_inst WHERE machine_inst_id IN "+in+" ORDER BY id", args, func(r *record) error {
+	query := "SELECT id, machine_inst_id, input_params FROM {p}state_inst WHERE machine_inst_id IN " + in + " ORDER BY id"
+	err := s.each(ctx, query, args, func(r *record) error {
 		texts[r.text("machine_inst_id")] += r.text("input_params")
 		return nil
 	})
@@ -178,7 +182,8 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 	for id, text := range texts {
 		r := &record{columns: map[string]any{"end_params": text}}
 		i := byID[strings.TrimSuffix(id, overflowSuffix)].Instance
-		i.EndParams, i.EndText = r.params("end_params"), r.textView("end_params")
+		i.EndParams = r.params("end_params")
+		i.EndText = r.textView("end_params")
 		if r.err != nil && !partly {
 			return fmt.Errorf("instance %s: %w", i.ID, r.err)
 		}
@@ -383,31 +388,36 @@ const definitionColumns = "id, tenant_id, app_name, name, status, gmt_create, ve
 func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	d.Content = s.limits.escaped(d.Content)
 	old, err := s.Newest(ctx, d.Tenant, d.Name)
-	if err == nil && old.Version == d.Version && old.Content == d.Content {
+	hasOld := err == nil
+	if hasOld && old.Version == d.Version && old.Content == d.Content {
 		return old, nil
 	}
 	if d.Type == "" {
 		d.Type = StateLanguage
 	}
-	if err == nil && !d.Created.After(old.Created) {
+	if hasOld && !d.Created.After(old.Created) {
 		// Newest orders by creation time, so the new definition must have a later time.
 		d.Created = old.Created.Add(time.Millisecond)
 	}
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return d, err
 	}
+	if err := s.storeDefinition(ctx, d); err != nil {
+		return d, fmt.Errorf("saga log: store state machine %q: %w", d.Name, err)
+	}
+	return d, nil
+}
+
+// storeDefinition inserts a definition with the status "AC", which is Seata's code for an active definition.
+func (s *SQL) storeDefinition(ctx context.Context, d Definition) error {
 	l := &changeList{s: s}
 	table := s.cfg.TablePrefix + "state_machine_def."
 	l.add(insertDefinition, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
 		d.Content, null(d.RecoverStrategy), null(s.limits.fitLabel(table+"comment_", d.Comment)))
-	err = l.err
-	if err == nil {
-		err = s.submit(ctx, l.request)
+	if l.err != nil {
+		return l.err
 	}
-	if err != nil {
-		return d, fmt.Errorf("saga log: store state machine %q: %w", d.Name, err)
-	}
-	return d, nil
+	return s.submit(ctx, l.request)
 }
 
 // Newest implements Store.
@@ -430,11 +440,11 @@ func (s *SQL) definition(ctx context.Context, what, where string, args ...any) (
 			Content: r.text("content"), Type: r.text("type"), Created: r.time("gmt_create")}
 		return nil
 	})
-	if err == nil && found == nil {
-		err = ErrNotFound
-	}
 	if err != nil {
 		return Definition{}, fmt.Errorf("saga log: %s: %w", what, err)
+	}
+	if found == nil {
+		return Definition{}, fmt.Errorf("saga log: %s: %w", what, ErrNotFound)
 	}
 	return *found, nil
 }

@@ -70,7 +70,8 @@ func (s *SQL) StopRetries(ctx context.Context, id string) (stopped bool, err err
 		}
 		i := log.Instance
 		isXID := strings.Contains(id, ":")
-		if isXID && i.Status != machine.Succeeded && i.Compensation != "" && i.Compensation != machine.Succeeded {
+		undoIncomplete := i.Compensation != "" && i.Compensation != machine.Succeeded
+		if isXID && i.Status != machine.Succeeded && undoIncomplete {
 			return false, fmt.Errorf("saga %s: %w", id, ErrCoordinatorRetries)
 		}
 		if !i.Live || i.Compensation == "" {
@@ -101,8 +102,8 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		return false, nil
 	}
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		unchanged, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?"+s.forUpdate()),
-			i.ID, s.stamp(i.Updated)))
+		lockInstance := s.q("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?" + s.forUpdate())
+		unchanged, err := scanStrings(c.QueryContext(ctx, lockInstance, i.ID, s.stamp(i.Updated)))
 		if err != nil {
 			return err
 		}
@@ -120,9 +121,13 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		}
 		n, err := result.RowsAffected()
 		removed = n > 0
-		if err != nil || !removed {
+		if err != nil {
 			return err
 		}
+		if !removed {
+			return nil
+		}
+
 		// While a step with an unknown outcome is being compensated, the instance remains marked as ended. Only the
 		// compensation's own row shows that an attempt is in progress.
 		undoing, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_inst WHERE machine_inst_id = ? AND status = ? "+
@@ -133,7 +138,8 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		if i.Compensation == "" && len(undoing) > 0 {
 			return ErrTaken
 		}
-		_, err = c.ExecContext(ctx, s.q("UPDATE {p}state_machine_inst SET gmt_updated = ? WHERE id = ?"), s.stamp(i.Updated.Add(time.Millisecond)), i.ID)
+		fence := s.q("UPDATE {p}state_machine_inst SET gmt_updated = ? WHERE id = ?")
+		_, err = c.ExecContext(ctx, fence, s.stamp(i.Updated.Add(time.Millisecond)), i.ID)
 		return err
 	})
 	if err != nil {

@@ -17,13 +17,16 @@ func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance,
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	err = s.each(ctx, "SELECT id, machine_id, status, compensation_status, is_running FROM {p}state_machine_inst WHERE id = ?",
-		[]any{id}, func(r *record) error { found = r.instance(); return nil })
-	if err == nil && found == nil {
-		err = ErrNotFound
-	}
+	const query = "SELECT id, machine_id, status, compensation_status, is_running FROM {p}state_machine_inst WHERE id = ?"
+	err = s.each(ctx, query, []any{id}, func(r *record) error {
+		found = r.instance()
+		return nil
+	})
 	if err != nil {
 		return nil, fmt.Errorf("saga log: instance %s: %w", id, err)
+	}
+	if found == nil {
+		return nil, fmt.Errorf("saga log: instance %s: %w", id, ErrNotFound)
 	}
 	return found, nil
 }
@@ -32,11 +35,14 @@ func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance,
 func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*machine.Row, err error) {
 	for ids := range slices.Chunk(ids, loadChunk) {
 		for names := range slices.Chunk(names, loadChunk) {
-			instances, args := inList(ids)
-			named, more := inList(names)
-			err := s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE machine_inst_id IN "+instances+
-				" AND name IN "+named+" AND type = 'Signal' AND status = 'RU' ORDER BY gmt_started, id", append(args, more...),
-				func(r *record) error { all = append(all, r.row()); return nil })
+			idList, idArgs := inList(ids)
+			nameList, nameArgs := inList(names)
+			query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + idList +
+				" AND name IN " + nameList + " AND type = 'Signal' AND status = 'RU' ORDER BY gmt_started, id"
+			err := s.each(ctx, query, append(idArgs, nameArgs...), func(r *record) error {
+				all = append(all, r.row())
+				return nil
+			})
 			if err != nil {
 				return nil, fmt.Errorf("saga log: signals: %w", err)
 			}

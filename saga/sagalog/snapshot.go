@@ -17,20 +17,27 @@ import (
 func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 	m := NewMemory()
 	s, err := openReader(ctx, cfg)
-	if err == nil && len(ids) == 0 {
-		ids, err = s.Unfinished(ctx)
-	}
-	for err == nil && len(ids) > 0 {
-		ids, err = s.copyTo(ctx, m, ids)
-	}
 	if err != nil {
 		return nil, err
 	}
-	ids, err = s.column(ctx, "SELECT id FROM {p}state_machine_def ORDER BY gmt_create")
+	if len(ids) == 0 {
+		ids, err = s.Unfinished(ctx)
+		if err != nil {
+			return nil, err
+		}
+	}
+	for len(ids) > 0 { // Each iteration copies one level of nesting.
+		ids, err = s.copyTo(ctx, m, ids)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	definitionIDs, err := s.column(ctx, "SELECT id FROM {p}state_machine_def ORDER BY gmt_create")
 	if err != nil {
 		return nil, fmt.Errorf("saga log: definitions: %w", err)
 	}
-	for _, id := range ids {
+	for _, id := range definitionIDs {
 		d, err := s.ByID(ctx, id)
 		if err != nil {
 			return nil, err
@@ -85,7 +92,9 @@ func (m *Memory) Unfinished(context.Context) (ids []string, err error) {
 	defer m.mu.Unlock()
 	for _, id := range m.children[""] {
 		i := m.instances[id].Instance
-		if i.Live || i.Compensation != machine.Succeeded && (i.Compensation != "" || i.Status == machine.Unknown) {
+		partlyUndone := i.Compensation != "" && i.Compensation != machine.Succeeded
+		outcomeUnknown := i.Compensation == "" && i.Status == machine.Unknown
+		if i.Live || partlyUndone || outcomeUnknown {
 			ids = append(ids, id)
 		}
 	}

@@ -42,6 +42,9 @@ type Config struct {
 	Lease time.Duration
 }
 
+// maxNodeBytes is the maximum length of Config.Node.
+const maxNodeBytes = 64
+
 func (c *Config) applyDefaults() error {
 	if c.DB == nil {
 		return errors.New("saga log: Config.DB is missing")
@@ -54,9 +57,9 @@ func (c *Config) applyDefaults() error {
 		if err != nil {
 			return fmt.Errorf("saga log: Config.Node is missing, and the host reports no name: %w", err)
 		}
-		c.Node = host[:min(len(host), 64)]
+		c.Node = host[:min(len(host), maxNodeBytes)]
 	}
-	if len(c.Node) > 64 {
+	if len(c.Node) > maxNodeBytes {
 		return fmt.Errorf("saga log: Config.Node %q: want 64 bytes at most", c.Node)
 	}
 	if c.TablePrefix == "" {
@@ -109,11 +112,12 @@ type SQL struct {
 	// adopted holds the sagas that this node has taken over and not yet restarted.
 	adopted adoptedSet
 	orphans orphanSearch
-	// reading and retrying are semaphores. reading limits concurrent queries, and retrying limits the writes that are
-	// retried after a lock timeout.
-	reading, retrying chan struct{}
-	// doubts counts the writes that have returned with an unknown outcome. settled counts how many of these writes can
-	// no longer commit late. See awaitPendingCommit.
+	// readSemaphore limits the number of concurrent queries.
+	reading chan struct{}
+	// lockRetrySemaphore limits the number of writes that are being retried after a lock timeout.
+	retrying chan struct{}
+	// unknownWrites counts the writes that have returned with an unknown outcome. settledWrites counts how many of
+	// these writes can no longer commit late. See settleUnknownWrites.
 	doubts, settled atomic.Int64
 	// canRun is the callback that was passed to AdoptOnly.
 	canRun atomic.Pointer[func(context.Context, string) bool]
@@ -199,7 +203,10 @@ func (s *SQL) Location() *time.Location { return s.cfg.Location }
 func (s *SQL) Close() error {
 	s.stop()
 	done := make(chan struct{})
-	go func() { defer close(done); s.stopped.Wait() }()
+	go func() {
+		defer close(done)
+		s.stopped.Wait()
+	}()
 	select {
 	case <-done:
 	case <-time.After(time.Second): // The dispatcher still discards its connections once the driver returns.

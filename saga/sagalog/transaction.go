@@ -54,7 +54,8 @@ func (s *SQL) chooseSession(ctx context.Context) session {
 		limited.begin = fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL lock_timeout = %d",
 			s.idleTimeout().Milliseconds(), lockTimeout.Milliseconds())
 	}
-	if limited.run(ctx, s.cfg.DB, func(context.Context, *sql.Conn) error { return nil }) != nil {
+	doNothing := func(context.Context, *sql.Conn) error { return nil }
+	if err := limited.run(ctx, s.cfg.DB, doNothing); err != nil {
 		return plain
 	}
 	return limited
@@ -65,7 +66,8 @@ func (s *SQL) chooseSession(ctx context.Context) session {
 func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
 	for {
 		err := s.session.run(ctx, s.cfg.DB, f)
-		if !sqlerr.LockTimeout(err) && !lostRace(err) || ctx.Err() != nil {
+		retryable := sqlerr.LockTimeout(err) || lostRace(err)
+		if !retryable || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -87,7 +89,8 @@ func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *s
 		return err
 	}
 	err = s.transact(exec, func() error { return f(ctx, c) })
-	if err != nil || s.setup != "" {
+	hasChangedSettings := s.setup != ""
+	if err != nil || hasChangedSettings {
 		discard(c)
 	}
 	return err
@@ -96,8 +99,11 @@ func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *s
 // connect takes a connection from the pool, and runs the session's setup statement on it.
 func (s session) connect(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 	c, err := db.Conn(ctx)
-	if err != nil || s.setup == "" {
-		return c, err
+	if err != nil {
+		return nil, err
+	}
+	if s.setup == "" {
+		return c, nil
 	}
 	if _, err := c.ExecContext(sqlctx.Bookkeeping(ctx), s.setup); err != nil {
 		discard(c)
@@ -149,7 +155,13 @@ func (s *SQL) forUpdate() string {
 // forShare returns the clause that makes a SELECT take a shared lock on its rows. The lock blocks writers, but not
 // other shared locks.
 func (s *SQL) forShare() string {
-	return [...]string{mysql: " LOCK IN SHARE MODE", postgresql: " FOR SHARE", sqlite: ""}[s.dialect]
+	switch s.dialect {
+	case mysql:
+		return " LOCK IN SHARE MODE"
+	case postgresql:
+		return " FOR SHARE"
+	}
+	return "" // SQLite has only one writer at a time.
 }
 
 // lock is a mutex whose waiters give up when their context ends. That makes it safe to hold during a database query.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"regexp"
 	"strings"
 
@@ -59,7 +60,8 @@ func withClasses(v any) any {
 		}
 		return []any{"java.util.ArrayList", list}
 	case int64, fromtext.Scalar:
-		if n, _ := fromtext.Plain(v).(int64); n != int64(int32(n)) {
+		n, _ := fromtext.Plain(v).(int64)
+		if n < math.MinInt32 || n > math.MaxInt32 {
 			return []any{"java.lang.Long", v}
 		}
 	}
@@ -91,7 +93,8 @@ func Untyped(v any) any {
 	case map[string]any:
 		m := make(map[string]any, len(v))
 		for key, item := range v {
-			if key != "@type" && key != "@class" || !namesClass(item) {
+			isClassKey := (key == "@type" || key == "@class") && namesClass(item)
+			if !isClassKey {
 				m[key] = Untyped(item)
 			}
 		}
@@ -121,11 +124,13 @@ func namesClass(v any) bool {
 // isClass reports whether the first element of a two-element list is a Java class name. An application's strings may
 // look like package names, so it requires both a common package prefix and a capital letter after the last dot.
 func isClass(s string) bool {
-	if name := s[strings.LastIndexByte(s, '.')+1:]; name == "" || name[0] < 'A' || name[0] > 'Z' {
+	name := s[strings.LastIndexByte(s, '.')+1:]
+	startsWithCapital := name != "" && 'A' <= name[0] && name[0] <= 'Z'
+	if !startsWithCapital {
 		return false
 	}
 	for _, prefix := range []string{"java.", "[L", "org.", "com.", "io."} {
-		if len(s) > len(prefix) && s[:len(prefix)] == prefix {
+		if len(s) > len(prefix) && strings.HasPrefix(s, prefix) {
 			return javaClass.MatchString(s)
 		}
 	}
@@ -135,7 +140,8 @@ func isClass(s string) bool {
 // withoutSuffixes removes the type suffixes L, D, F, S and B that fastjson writes after numbers.
 func withoutSuffixes(b []byte) []byte {
 	out := make([]byte, 0, len(b))
-	quoted, number := false, false
+	quoted := false
+	number := false
 	for i := 0; i < len(b); i++ {
 		c := b[i]
 		switch {
@@ -146,12 +152,13 @@ func withoutSuffixes(b []byte) []byte {
 		case c == '"':
 			quoted = !quoted
 		}
-		digit := c >= '0' && c <= '9'
-		if !quoted && number && bytes.IndexByte([]byte("LDFSB"), c) >= 0 {
+		if !quoted && number && strings.IndexByte("LDFSB", c) >= 0 {
 			number = false
 			continue
 		}
-		number = !quoted && (digit || number && (c == '.' || c == 'E' || c == 'e' || c == '-' || c == '+'))
+		digit := c >= '0' && c <= '9'
+		continuesNumber := number && strings.IndexByte(".Ee-+", c) >= 0
+		number = !quoted && (digit || continuesNumber)
 		out = append(out, c)
 	}
 	return out

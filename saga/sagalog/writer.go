@@ -145,12 +145,14 @@ func (s *SQL) writeAlone(ctx context.Context, r request, term int64) error {
 	c := s.newConnection()
 	defer c.drop()
 	e := &entry{request: r, term: term, done: make(chan error, 1)}
-	for again := true; again; {
-		epoch, present := s.epochs.present()
-		if present != term {
+	for {
+		epoch, currentTerm := s.epochs.present()
+		if currentTerm != term {
 			return s.fenced()
 		}
-		again = len(c.attempt(ctx, []*entry{e}, epoch, patient)) > 0
+		if again := c.attempt(ctx, []*entry{e}, epoch, patient); len(again) == 0 {
+			break
+		}
 	}
 	err := <-e.done
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ErrUnanswered) {
@@ -173,28 +175,38 @@ func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, m
 		}
 	}
 	err := c.write(ctx, requests, epoch, mode)
-	if err == nil || ctx.Err() != nil || sqlerr.LockTimeout(err) || sqlerr.IsAny(err, ErrUnanswered, errNoConnection, errNotBegun) {
+	if err == nil || ctx.Err() != nil {
 		return answer(group, err)
 	}
-	if isRefusal(err) {
-		refusals, present, diagnosisErr := c.diagnose(ctx, requests)
-		if diagnosisErr == nil && !c.store.epochs.confirm(present) {
-			return answer(group, c.store.fenced())
+	if sqlerr.LockTimeout(err) || sqlerr.IsAny(err, ErrUnanswered, errNoConnection, errNotBegun) {
+		return answer(group, err)
+	}
+	if !isRefusal(err) {
+		return retryOrSplit(group, err)
+	}
+
+	// The group was refused. Find the requests whose conditions do not hold, and fail only these requests.
+	refusals, storedEpoch, diagnosisErr := c.diagnose(ctx, requests)
+	if diagnosisErr != nil {
+		return retryOrSplit(group, err)
+	}
+	if !c.store.epochs.confirm(storedEpoch) {
+		return answer(group, c.store.fenced())
+	}
+	if len(group) == 1 && errors.Is(refusals[0], ErrExists) && sqlerr.Duplicate(err) {
+		// Add the database's error only for a single request. In a larger group it may refer to another request.
+		refusals[0] = fmt.Errorf("%w: %w", refusals[0], err)
+	}
+	for n, refusal := range refusals {
+		if refusal != nil {
+			group[n].done <- refusal
+		} else {
+			again = append(again, group[n])
 		}
-		if len(group) == 1 && diagnosisErr == nil && errors.Is(refusals[0], ErrExists) && sqlerr.Duplicate(err) {
-			// Add the database's error only for a single request. In a larger group it may refer to another request.
-			refusals[0] = fmt.Errorf("%w: %w", refusals[0], err)
-		}
-		for n, refusal := range refusals {
-			if refusal != nil {
-				group[n].done <- refusal
-			} else {
-				again = append(again, group[n])
-			}
-		}
-		if diagnosisErr == nil && (len(again) < len(group) || present != epoch) {
-			return again
-		}
+	}
+	explained := len(again) < len(group) || storedEpoch != epoch
+	if explained {
+		return again
 	}
 	return retryOrSplit(group, err)
 }

@@ -65,8 +65,10 @@ func (p *parser) checkEnd(m *Machine) {
 	before := map[string][]Reference{}
 	var ends []string
 	for name := range reached {
-		next := m.States[name].Successors()
-		if len(next) == 0 || m.States[name].Type != Choice && m.States[name].Next == "" {
+		state := m.States[name]
+		next := state.Successors()
+		// A task without a Next is final, even if a Catch gives it a successor.
+		if len(next) == 0 || (state.Type != Choice && state.Next == "") {
 			ends = append(ends, name)
 		}
 		for _, r := range next {

@@ -100,7 +100,8 @@ func (l *layout) box(n *node, machine *node) {
 
 // edge converts a diagram edge to the key that it represents, such as Next, StartState or CompensateState.
 func (l *layout) edge(e *node, machine *node) {
-	from, to := l.boxes[e.text("source")], l.boxes[e.text("target")]
+	from := l.boxes[e.text("source")]
+	to := l.boxes[e.text("target")]
 	if from == nil || to == nil {
 		if e.text("source") != "" {
 			l.fail(e, "the edge leads from or to no node")
@@ -146,15 +147,17 @@ func (l *layout) choice(e *node, from *box, target *node) {
 // task: the task is found by checking which box the Catch node overlaps on the screen.
 func (l *layout) catch(e *node, from *box, target *node) {
 	for _, b := range l.order {
-		if (b.stateType == ServiceTask || b.stateType == ScriptTask) && touch(from.node, b.node) && b.state != nil {
-			arm := &node{path: e.path, kind: object}
-			if props := e.get("stateProps"); props != nil && props.get("Exceptions") != nil {
-				arm.set("Exceptions", props.get("Exceptions"))
-				arm.set("Next", target)
-				appendTo(b.state, "Catch", arm)
-			}
-			return
+		canCatch := b.stateType == ServiceTask || b.stateType == ScriptTask
+		if !canCatch || !touch(from.node, b.node) || b.state == nil {
+			continue
 		}
+		if props := e.get("stateProps"); props != nil && props.get("Exceptions") != nil {
+			arm := &node{path: e.path, kind: object}
+			arm.set("Exceptions", props.get("Exceptions"))
+			arm.set("Next", target)
+			appendTo(b.state, "Catch", arm)
+		}
+		return
 	}
 	l.fail(from.node, "the Catch node touches no task; move it onto the border of one")
 }

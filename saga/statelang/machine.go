@@ -1,5 +1,9 @@
 package statelang
 
+import (
+	"strings"
+)
+
 // The kinds of states. These are the values of a state's key Type.
 const (
 	ServiceTask          = "ServiceTask"
@@ -165,8 +169,8 @@ const implicitCompensation = "_compensate_sub_machine_state_"
 // Implicit reports whether the parser generated the state to compensate a SubStateMachine. An implicit state does not
 // appear in the text.
 func (s *State) Implicit() bool {
-	return s.Type == CompensateSubMachine && len(s.Name) > len(implicitCompensation) &&
-		s.Name[:len(implicitCompensation)] == implicitCompensation
+	suffix, hasPrefix := strings.CutPrefix(s.Name, implicitCompensation)
+	return s.Type == CompensateSubMachine && hasPrefix && suffix != ""
 }
 
 // Successors returns the states that may follow s, each with the JSON path of the key that names it. It does not

@@ -110,10 +110,10 @@ func index(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]
 
 // child returns the JSON path of a key of the object at path, such as $.States.Pay or $.States["a b"].
 func child(path, key string) string {
-	simple := key != "" && strings.IndexFunc(key, func(r rune) bool {
+	needsQuotes := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
-	}) < 0
-	if simple {
+	}
+	if key != "" && !strings.ContainsFunc(key, needsQuotes) {
 		return path + "." + key
 	}
 	return path + "[" + strconv.Quote(key) + "]"
@@ -158,7 +158,9 @@ func place(text []byte, offset int64) (line, column int) {
 		offset++
 	}
 	before := text[:offset]
-	return bytes.Count(before, []byte{'\n'}) + 1, int(offset) - bytes.LastIndexByte(before, '\n')
+	line = bytes.Count(before, []byte{'\n'}) + 1
+	column = int(offset) - bytes.LastIndexByte(before, '\n')
+	return line, column
 }
 
 // readValue parses the next JSON value. path is its JSON path, and depth is its level of nesting.

@@ -2,9 +2,11 @@ package statelang
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -128,11 +130,14 @@ func (p *parser) machine(root *node) *Machine {
 		return m
 	}
 	f := p.fields(root)
-	m.Name, m.Comment = f.text("Name"), f.text("Comment")
-	m.Version, m.StartState = f.text("Version"), f.text("StartState")
+	m.Name = f.text("Name")
+	m.Comment = f.text("Comment")
+	m.Version = f.text("Version")
+	m.StartState = f.text("StartState")
 	m.RecoverStrategy = RecoverStrategy(f.oneOf("RecoverStrategy", string(Compensate), string(Forward)))
-	m.Persist = f.flag("IsPersist") == nil || *f.flag("IsPersist")
-	m.RetryUpdate, m.CompensateUpdate = f.flag("IsRetryPersistModeUpdate"), f.flag("IsCompensatePersistModeUpdate")
+	m.Persist = f.isTrueOrUnset("IsPersist")
+	m.RetryUpdate = f.flag("IsRetryPersistModeUpdate")
+	m.CompensateUpdate = f.flag("IsCompensatePersistModeUpdate")
 	m.KeepVariablesOnNull = f.is("KeepVariablesOnNull")
 	states := f.object("States")
 	f.done()
@@ -193,18 +198,22 @@ func (p *parser) state(name string, n *node) *State {
 	if n.get("Type") == nil {
 		p.missing(n, "Type", "missing; one of %s", strings.Join(stateTypes, ", "))
 	}
-	s.Comment, s.Next = f.text("Comment"), f.text("Next")
+	s.Comment = f.text("Comment")
+	s.Next = f.text("Next")
 	f.ignore("Name", "style", "edge", "catch")
 	if s.IsTask() {
 		p.task(s, f)
 	}
 	switch s.Type {
 	case ServiceTask:
-		s.ServiceName, s.ServiceMethod, s.ServiceType = f.text("ServiceName"), f.text("ServiceMethod"), f.text("ServiceType")
+		s.ServiceName = f.text("ServiceName")
+		s.ServiceMethod = f.text("ServiceMethod")
+		s.ServiceType = f.text("ServiceType")
 		s.ParameterTypes = f.texts("ParameterTypes")
 		s.Async = f.is("IsAsync")
 	case ScriptTask:
-		s.ScriptType, s.ScriptContent = f.text("ScriptType"), f.text("ScriptContent")
+		s.ScriptType = f.text("ScriptType")
+		s.ScriptContent = f.text("ScriptContent")
 		if s.ScriptType == "" {
 			s.ScriptType = "groovy"
 		}
@@ -225,7 +234,8 @@ func (p *parser) state(name string, n *node) *State {
 	case Choice:
 		p.choice(s, f)
 	case Fail:
-		s.ErrorCode, s.Message = f.text("ErrorCode"), f.text("Message")
+		s.ErrorCode = f.text("ErrorCode")
+		s.Message = f.text("Message")
 	}
 	return s
 }
@@ -233,9 +243,12 @@ func (p *parser) state(name string, n *node) *State {
 // parseTask reads the keys that all kinds of tasks have in common.
 func (p *parser) task(s *State, f *fields) {
 	s.CompensateState = f.text("CompensateState")
-	s.ForCompensation, s.ForUpdate = f.is("IsForCompensation"), f.is("IsForUpdate")
-	s.Persist = f.flag("IsPersist") == nil || *f.flag("IsPersist")
-	s.RetryUpdate, s.CompensateUpdate = f.flag("IsRetryPersistModeUpdate"), f.flag("IsCompensatePersistModeUpdate")
+	s.ForCompensation = f.is("IsForCompensation")
+	s.ForUpdate = f.is("IsForUpdate")
+	s.Persist = f.isTrueOrUnset("IsPersist")
+	s.RetryUpdate = f.flag("IsRetryPersistModeUpdate")
+	s.CompensateUpdate = f.flag("IsCompensatePersistModeUpdate")
+
 	if input := f.array("Input"); input != nil {
 		s.Input = input.plain().([]any)
 	}
@@ -277,8 +290,12 @@ func (p *parser) task(s *State, f *fields) {
 func (p *parser) retry(n *node) Retry {
 	f := p.fields(n)
 	defer f.done()
-	r := Retry{Exceptions: f.texts("Exceptions"), IntervalSeconds: f.number("IntervalSeconds", 0),
-		MaxAttempts: int(f.number("MaxAttempts", 0)), BackoffRate: f.number("BackoffRate", 0)}
+	r := Retry{
+		Exceptions:      f.texts("Exceptions"),
+		IntervalSeconds: f.number("IntervalSeconds", 0),
+		MaxAttempts:     int(f.number("MaxAttempts", 0)),
+		BackoffRate:     f.number("BackoffRate", 0),
+	}
 	if n.get("MaxAttempts") == nil {
 		p.missing(n, "MaxAttempts", "missing; it says how often the service is called again")
 	}
@@ -288,8 +305,13 @@ func (p *parser) retry(n *node) Retry {
 func (p *parser) loop(n *node) *Loop {
 	f := p.fields(n)
 	defer f.done()
-	l := &Loop{Parallel: 1, Collection: f.text("Collection"), ElementVariable: f.text("ElementVariableName"),
-		ElementIndex: f.text("ElementIndexName"), CompletionCondition: f.text("CompletionCondition")}
+	l := &Loop{
+		Parallel:            1,
+		Collection:          f.text("Collection"),
+		ElementVariable:     cmp.Or(f.text("ElementVariableName"), "loopElement"),
+		ElementIndex:        cmp.Or(f.text("ElementIndexName"), "loopCounter"),
+		CompletionCondition: cmp.Or(f.text("CompletionCondition"), "[nrOfInstances] == [nrOfCompletedInstances]"),
+	}
 	f.known["Parallel"] = true
 	if v := n.get("Parallel"); v != nil { // Java accepts a number or a string here, and uses 1 for any other value.
 		if parallel, err := strconv.Atoi(fmt.Sprint(v.value)); err == nil && parallel > 0 {
@@ -300,15 +322,6 @@ func (p *parser) loop(n *node) *Loop {
 	}
 	if l.Collection == "" {
 		p.missing(n, "Collection", `missing; it names the list to loop over, as in "$.[items]"`)
-	}
-	for value, standard := range map[*string]string{
-		&l.ElementVariable:     "loopElement",
-		&l.ElementIndex:        "loopCounter",
-		&l.CompletionCondition: "[nrOfInstances] == [nrOfCompletedInstances]",
-	} {
-		if *value == "" {
-			*value = standard
-		}
 	}
 	return l
 }
@@ -340,13 +353,17 @@ func (p *parser) fields(n *node) *fields {
 	return &fields{parser: p, node: n, known: map[string]bool{}}
 }
 
-// take marks key as known and returns its value.
+// take marks key as known and returns its value. It returns nil if the key is absent or null.
 func (f *fields) take(key string) *node {
 	f.known[key] = true
-	if n := f.node.get(key); n != nil && (n.kind != scalar || n.value != nil) {
-		return n
+	n := f.node.get(key)
+	if n == nil {
+		return nil
 	}
-	return nil // absent or null
+	if n.kind == scalar && n.value == nil {
+		return nil
+	}
+	return n
 }
 
 func (f *fields) ignore(keys ...string) {
@@ -370,10 +387,8 @@ func (f *fields) text(key string) string {
 // oneOf returns the string value of key if it is among the allowed values, and "" otherwise.
 func (f *fields) oneOf(key string, allowed ...string) string {
 	s := f.text(key)
-	for _, a := range allowed {
-		if s == a {
-			return s
-		}
+	if slices.Contains(allowed, s) {
+		return s
 	}
 	if s != "" {
 		f.fail(f.node.get(key), "%q; want one of %s", s, strings.Join(allowed, ", "))
@@ -420,6 +435,12 @@ func (f *fields) flag(key string) *bool {
 func (f *fields) is(key string) bool {
 	b := f.flag(key)
 	return b != nil && *b
+}
+
+// isTrueOrUnset reads a boolean key whose default is true.
+func (f *fields) isTrueOrUnset(key string) bool {
+	b := f.flag(key)
+	return b == nil || *b
 }
 
 func (f *fields) object(key string) *node { return f.of(key, object, "an object, {…}") }

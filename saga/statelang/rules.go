@@ -43,7 +43,7 @@ func conditionOf(text string) condition {
 }
 
 // covers reports whether c holds whenever other does.
-func (c condition) covers(other condition) bool { return c.always || c.everyError && other.onError }
+func (c condition) covers(other condition) bool { return c.always || (c.everyError && other.onError) }
 
 func (t *Task) conditions() (all []condition) {
 	for _, r := range t.Status {
@@ -74,8 +74,10 @@ func (t *Task) StatusOrder() (order []int) {
 		return when[j].always || when[j].onError
 	}
 	for i := range when {
+		// Insert rule i before the first rule that hides it and that can move back.
 		at := slices.IndexFunc(order, func(j int) bool {
-			return matters && yields(j) && when[j].covers(when[i]) && !when[i].covers(when[j])
+			hides := when[j].covers(when[i]) && !when[i].covers(when[j])
+			return matters && yields(j) && hides
 		})
 		if at < 0 {
 			at = len(order)
@@ -94,8 +96,10 @@ func (p *parser) checkStatus(m *Machine, s *State) {
 		if j < 0 {
 			continue
 		}
+		triedEarlier := order[:slices.Index(order, i)]
+		stillHidden := slices.ContainsFunc(triedEarlier, func(k int) bool { return when[k].covers(when[i]) })
 		effect := "Qiao tries this rule first, but Java's engine never reaches it"
-		if slices.ContainsFunc(order[:slices.Index(order, i)], func(k int) bool { return when[k].covers(when[i]) }) {
+		if stillHidden {
 			effect = "this rule is never reached"
 		} else if r.Status == "FA" && s.Status[j].Status != "FA" && s.CompensateState != "" {
 			effect = "Qiao tries this rule first and takes its FA for UN, so that the step is compensated as in Java's engine, which never reaches it"
@@ -117,7 +121,8 @@ func (p *parser) checkLists(m *Machine, s *State) {
 		if c.Expression != "" && (always || seen[c.Expression]) {
 			warn(index("Choices", i))
 		}
-		always, seen[c.Expression] = always || conditionOf(c.Expression).always, true
+		always = always || conditionOf(c.Expression).always
+		seen[c.Expression] = true
 	}
 	if always && s.Default != "" {
 		warn("Default")
@@ -146,7 +151,9 @@ type classes []string
 
 // add appends the classes of the next rule. It reports whether they match any error that the preceding rules do not.
 func (c *classes) add(names []string) (further bool) {
-	further = !slices.ContainsFunc(*c, IsAnyError) && slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(*c, name) })
+	alreadyMatchesAll := slices.ContainsFunc(*c, IsAnyError)
+	hasNewClass := slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(*c, name) })
+	further = !alreadyMatchesAll && hasNewClass
 	*c = append(*c, names...)
 	return further
 }

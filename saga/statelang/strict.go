@@ -48,7 +48,7 @@ func comment(text []byte) int {
 		return len(line)
 	case bytes.HasPrefix(text, []byte("/*")):
 		if end := bytes.Index(text[2:], []byte("*/")); end >= 0 {
-			return end + 4
+			return len("/*") + end + len("*/")
 		}
 		return len(text)
 	}

@@ -42,7 +42,10 @@ func (t *runner) call(ctx context.Context, c machine.Call) completion {
 	case machine.CallUndoMachine:
 		return t.undoChild(ctx, c)
 	case machine.CallScript:
-		err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) { output, err = t.script(ctx, c); return err })
+		err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) {
+			output, err = t.script(ctx, c)
+			return err
+		})
 		output, view = fromtext.Split(output)
 	default:
 		output, view, err = t.service(ctx, c)
@@ -50,13 +53,17 @@ func (t *runner) call(ctx context.Context, c machine.Call) completion {
 			return completion{stop: err}
 		}
 	}
-	if err == nil {
-		err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) {
-			output, err = t.loggable(output)
-			result.Output = fromtext.Join(output, view)
-			return err
-		})
+	if err != nil {
+		result.Failure = t.FailureOf(err)
+		return completion{Result: result}
 	}
+
+	// Converting the result may run application code, such as a MarshalJSON method.
+	err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) {
+		output, err = t.loggable(output)
+		result.Output = fromtext.Join(output, view)
+		return err
+	})
 	if err != nil {
 		result.Failure = t.FailureOf(err)
 	}
@@ -94,8 +101,14 @@ func (t *runner) service(ctx context.Context, c machine.Call) (output, view any,
 	if s.CompensateState != "" {
 		ctx = t.Compensated(ctx)
 	}
-	r := driver.Request{Service: s.ServiceName, Method: s.ServiceMethod, Type: s.ServiceType, ParameterTypes: s.ParameterTypes, Input: c.Input,
-		Call: driver.CallOf(t.x.Instance.ID, s.Name, c.Origin.ID, c.Row.CompensatedFor != "")}
+	r := driver.Request{
+		Service:        s.ServiceName,
+		Method:         s.ServiceMethod,
+		Type:           s.ServiceType,
+		ParameterTypes: s.ParameterTypes,
+		Input:          c.Input,
+		Call:           driver.CallOf(t.x.Instance.ID, s.Name, c.Origin.ID, c.Row.CompensatedFor != ""),
+	}
 	var attempts machine.Attempts
 	reached := false
 	for ; ; r.Call.Attempt++ {
@@ -103,14 +116,22 @@ func (t *runner) service(ctx context.Context, c machine.Call) (output, view any,
 		if err == nil {
 			return output, view, nil
 		}
-		if t.Invokers[r.Type] != nil && errors.Is(err, driver.ErrNoService) && t.leavesToOthers(c) {
+		usesInvoker := t.Invokers[r.Type] != nil
+		if usesInvoker && errors.Is(err, driver.ErrNoService) && t.leavesToOthers(c) {
 			return nil, nil, refusal{fmt.Errorf("state %s: %w", s.Name, err)}
 		}
+
+		// The failure may stay NotSent only if no attempt so far can have reached the service. A Go function has always
+		// been called, so its error counts as NotSent only if it says so explicitly.
 		f := *t.FailureOf(err)
-		reached = reached || f.Network != machine.NotSent || t.Invokers[r.Type] == nil && !driver.SaysNotSent(err)
+		if !reached {
+			notSent := f.Network == machine.NotSent && (usesInvoker || driver.SaysNotSent(err))
+			reached = !notSent
+		}
 		if reached && f.Network == machine.NotSent {
 			f.Network = machine.NoAnswer
 		}
+
 		wait, again := attempts.Next(s.Retry, &f)
 		if !again || !driver.Sleep(ctx, wait) {
 			return nil, nil, &f

@@ -61,7 +61,9 @@ func (t *runner) checkAll(calls []machine.Call) error {
 // checkTypes returns an error if the Go types of f no longer match the saga's values, for example because a field was
 // renamed. If a rename is only suspected, it logs a warning instead, except in a dry run.
 func (t *runner) checkTypes(c machine.Call, f *function) error {
-	id, m, s := t.x.Instance.ID, t.x.Machine(), c.State
+	id := t.x.Instance.ID
+	m := t.x.Machine()
+	s := c.State
 	if name := t.earlier.lostResult(m, s, f); name != "" {
 		return fmt.Errorf("the saga's definition reads the field %q, which %v does not have", name, f.result)
 	}
@@ -77,11 +79,24 @@ func (t *runner) checkTypes(c machine.Call, f *function) error {
 			continue
 		}
 		misread := fmt.Errorf("argument %d has %q, which %v does not read, and lacks %q", i+1, d.Unread, in, d.Unset)
-		unknown := t.earlier.recorded(s) == nil
-		switch suspect := unknown && d.LooksRenamed(); {
-		case t.earlier.renamed(s, f, i+1, d), unknown && t.e.renamedInDefinition(m, s, d), suspect && t.dryRun:
+		if t.earlier.renamed(s, f, i+1, d) {
 			return misread
-		case suspect && c.Row != nil:
+		}
+		if t.earlier.recorded(s) != nil {
+			continue
+		}
+
+		// The log does not record the function's earlier fields, so look for weaker evidence of a rename.
+		if t.e.renamedInDefinition(m, s, d) {
+			return misread
+		}
+		if !d.LooksRenamed() {
+			continue
+		}
+		if t.dryRun {
+			return misread
+		}
+		if c.Row != nil {
 			t.Logger.Warn("saga: a field of a service's parameter may have been renamed", "saga", id, "state", s.Name, "error", misread)
 		}
 	}
@@ -101,10 +116,10 @@ func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definiti
 // instance.
 func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Definition, outer *build) error {
 	x, err := e.reload(log, d)
-	if err == nil {
-		err = e.Able(ctx, d)
-	}
 	if err != nil {
+		return err
+	}
+	if err := e.Able(ctx, d); err != nil {
 		return err
 	}
 	t := e.newRunner(x)
@@ -115,14 +130,20 @@ func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Defin
 		if r.Type != statelang.SubStateMachine || r.Superseded || r.Compensation == machine.Succeeded {
 			continue
 		}
-		ids, err := e.Store.Children(ctx, driver.ChildOf(x.Origin(r)))
-		if len(ids) > 0 {
-			log, d, err = e.Load(ctx, ids[0])
-			if err == nil {
-				err = e.checkLog(ctx, log, d, t.earlier)
-			}
-		}
-		all = append(all, err)
+		all = append(all, e.checkChildLog(ctx, x.Origin(r), t.earlier))
 	}
 	return errors.Join(all...)
+}
+
+// checkChildLog runs checkLog on the newest nested instance that the row origin has started, if there is one.
+func (e *Engine) checkChildLog(ctx context.Context, origin *machine.Row, outer *build) error {
+	ids, err := e.Store.Children(ctx, driver.ChildOf(origin))
+	if len(ids) == 0 {
+		return err
+	}
+	log, d, err := e.Load(ctx, ids[0])
+	if err != nil {
+		return err
+	}
+	return e.checkLog(ctx, log, d, outer)
 }

@@ -38,7 +38,9 @@ func (e *Engine) newRunner(x *machine.Execution) *runner {
 // launch drives the instance in a new goroutine. The first step must already have been written. If the outcome of that
 // write is unknown, unknownWriteErr is its error, and the instance runs only if it is found in the log.
 func (t *runner) launch(life context.Context, step machine.Step, unanswered error) *driver.Run {
-	return t.Run(life, t.x.Instance.ID, unanswered, func() error { return t.drive(life, step) }, func() *driver.Saga { return outcome(t.x) })
+	drive := func() error { return t.drive(life, step) }
+	currentSaga := func() *driver.Saga { return outcome(t.x) }
+	return t.Run(life, t.x.Instance.ID, unanswered, drive, currentSaga)
 }
 
 // drive is the main loop. It starts the calls of a committed step, waits for one result, and commits the next step,
@@ -122,13 +124,16 @@ func (t *runner) writeBatch(ctx context.Context, step *machine.Step) error {
 // not enough: it does not name the step, and it may come from a compensation.
 func failedStep(rows []*machine.Row) string {
 	for _, r := range slices.Backward(rows) {
-		switch {
-		case r.IsCompensation() || r.Superseded || r.Status != machine.Failed && r.Status != machine.Unknown:
-		case r.Failure != nil:
-			return r.Name + ": " + cmp.Or(r.Failure.Message, r.Failure.Class)
-		default:
-			return r.Name + ": it ended with the status " + string(r.Status)
+		if r.IsCompensation() || r.Superseded {
+			continue
 		}
+		if r.Status != machine.Failed && r.Status != machine.Unknown {
+			continue
+		}
+		if r.Failure != nil {
+			return r.Name + ": " + cmp.Or(r.Failure.Message, r.Failure.Class)
+		}
+		return r.Name + ": it ended with the status " + string(r.Status)
 	}
 	return ""
 }

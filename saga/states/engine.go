@@ -36,7 +36,12 @@ type program struct {
 
 // New returns an Engine that uses the given driver, and has no machines or services yet.
 func New(d *driver.Driver) *Engine {
-	return &Engine{Driver: d, functions: map[string]map[string]*function{}, programs: map[string]*program{}, newest: map[string]*program{}}
+	return &Engine{
+		Driver:    d,
+		functions: map[string]map[string]*function{},
+		programs:  map[string]*program{},
+		newest:    map[string]*program{},
+	}
 }
 
 // Define parses and compiles a state machine, and saves its definition in the store. Sagas that this engine later
@@ -47,10 +52,10 @@ func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, e
 		return nil, err
 	}
 	compiled, err := machine.Compile(m)
-	if err == nil {
-		err = e.checkNameLengths(m)
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := e.checkNameLengths(m); err != nil {
 		return nil, err
 	}
 	d, err := e.Store.Define(ctx, sagalog.Definition{
@@ -166,8 +171,17 @@ func outcome(x *machine.Execution) *driver.Saga {
 	i := x.Instance
 	variables := maps.Clone(x.Variables())
 	delete(variables, machine.VarElements)
-	return &driver.Saga{ID: i.ID, Machine: x.Machine().Name, BusinessKey: i.BusinessKey, Status: i.Status, Compensation: i.Compensation,
-		Failure: i.Failure, Variables: variables, States: x.Rows, Running: i.Live}
+	return &driver.Saga{
+		ID:           i.ID,
+		Machine:      x.Machine().Name,
+		BusinessKey:  i.BusinessKey,
+		Status:       i.Status,
+		Compensation: i.Compensation,
+		Failure:      i.Failure,
+		Variables:    variables,
+		States:       x.Rows,
+		Running:      i.Live,
+	}
 }
 
 // Start begins a saga, and runs it in the background. When Start returns without an error, the saga's first row is in
@@ -215,8 +229,12 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 
 // settings returns the engine's settings that package machine needs.
 func (e *Engine) settings() machine.Settings {
-	s := machine.Settings{Timeout: e.Timeout, RetryUpdate: e.RetryUpdate, CompensateUpdate: e.CompensateUpdate,
-		NewID: func(string) string { return sagalog.NewID(time.Now()) }}
+	s := machine.Settings{
+		Timeout:          e.Timeout,
+		RetryUpdate:      e.RetryUpdate,
+		CompensateUpdate: e.CompensateUpdate,
+		NewID:            func(string) string { return sagalog.NewID(time.Now()) },
+	}
 	if store, ok := e.Store.(sagalog.Local); ok {
 		s.Location = store.Location()
 	}
@@ -256,10 +274,10 @@ func (e *Engine) checkNested(ctx context.Context, s *statelang.State, seen map[s
 	if errors.Is(err, sagalog.ErrNotFound) { // The state would fail on every node, so this is no reason to refuse the saga.
 		return nil
 	}
-	if err == nil {
-		err = e.checkMachine(ctx, p.Machine, seen)
-	}
 	if err != nil {
+		return fmt.Errorf("state %s: %w", s.Name, err)
+	}
+	if err := e.checkMachine(ctx, p.Machine, seen); err != nil {
 		return fmt.Errorf("state %s: %w", s.Name, err)
 	}
 	return nil

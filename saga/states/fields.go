@@ -121,7 +121,7 @@ func (e *Engine) earlierBuild(x *machine.Execution, outer *build) *build {
 	b := &build{lost: map[string]bool{}, gained: map[string]bool{}}
 	b.fields = recordedFields(x.Instance.StartParams)
 	if outer != nil {
-		b = &build{outer.fields, maps.Clone(outer.lost), maps.Clone(outer.gained)}
+		b = &build{fields: outer.fields, lost: maps.Clone(outer.lost), gained: maps.Clone(outer.gained)}
 	}
 	for _, r := range x.Rows {
 		f, _ := e.functionOf(&statelang.State{Type: r.Type, ServiceType: r.ServiceType, ServiceName: r.ServiceName, ServiceMethod: r.ServiceMethod})
@@ -148,11 +148,11 @@ func (e *Engine) diff(id string, value any, t reflect.Type) (d exactjson.Differe
 	}
 	err = e.Protect(id, "decoding "+t.String(), func() error {
 		return assign(reflect.New(t).Elem(), value, func(text []byte, into any) error {
-			err := e.Unmarshal(text, into)
-			if err == nil {
-				d = exactjson.Diff(text, into)
+			if err := e.Unmarshal(text, into); err != nil {
+				return err
 			}
-			return err
+			d = exactjson.Diff(text, into)
+			return nil
 		})
 	})
 	return d, err
@@ -173,11 +173,14 @@ func (b *build) renamed(s *statelang.State, f *function, n int, d exactjson.Diff
 	before := b.recorded(s)
 	had := func(m exactjson.Member) bool { return slices.Contains(before, fieldKey(n, m.String())) }
 	isNew := func(m exactjson.Member) bool { return !had(m) || slices.Contains(d.Unread, m) }
-	if !slices.Equal(before, f.fields) && slices.ContainsFunc(d.Unread, had) && slices.ContainsFunc(d.Unset, isNew) {
+	fieldsChanged := !slices.Equal(before, f.fields)
+	if fieldsChanged && slices.ContainsFunc(d.Unread, had) && slices.ContainsFunc(d.Unset, isNew) {
 		return true
 	}
-	return slices.ContainsFunc(d.Unread, func(m exactjson.Member) bool { return b.lost[strings.ToLower(m.Name)] }) &&
-		slices.ContainsFunc(d.Unset, func(m exactjson.Member) bool { return b.gained[strings.ToLower(m.Name)] })
+
+	lostInResults := func(m exactjson.Member) bool { return b.lost[strings.ToLower(m.Name)] }
+	gainedInResults := func(m exactjson.Member) bool { return b.gained[strings.ToLower(m.Name)] }
+	return slices.ContainsFunc(d.Unread, lostInResults) && slices.ContainsFunc(d.Unset, gainedInResults)
 }
 
 // renamedInDefinition reports whether the newest definition of the machine reveals a rename. It does if, in the state's
@@ -201,13 +204,19 @@ func (e *Engine) renamedInDefinition(m *statelang.Machine, s *statelang.State, d
 // result type since the saga began. Reading that field would give null. It returns "" if there is no such field.
 func (b *build) lostResult(m *statelang.Machine, s *statelang.State, f *function) string {
 	for _, key := range b.recorded(s) {
-		cut := strings.LastIndexAny(key, ":.") + 1
-		isSibling := func(other string) bool { return strings.HasPrefix(other, key[:cut]) }
-		if !strings.HasPrefix(key, fieldKey(0, "")) || slices.Contains(f.fields, key) ||
-			!slices.ContainsFunc(f.fields, isSibling) { // the parent may have become a map, which can have any key
+		isResultField := strings.HasPrefix(key, fieldKey(0, ""))
+		if !isResultField || slices.Contains(f.fields, key) {
 			continue
 		}
-		name, readers := key[cut:], fmt.Sprint(s.Status)
+		cut := strings.LastIndexAny(key, ":.") + 1
+		parent, name := key[:cut], key[cut:]
+		isSibling := func(other string) bool { return strings.HasPrefix(other, parent) }
+		if !slices.ContainsFunc(f.fields, isSibling) { // The parent may have become a map, which can have any key.
+			continue
+		}
+
+		// The field is gone. Check whether an expression of the machine reads it.
+		readers := fmt.Sprint(s.Status)
 		for _, a := range s.Output {
 			readers += fmt.Sprint(" ", a.Value)
 			if mentions(m.Content, `\[`+regexp.QuoteMeta(a.Name)+`\][^\s"]*\b(get|is)?%s\b`, name) {

@@ -54,5 +54,8 @@ func (e *Engine) isDeadEnd(ctx context.Context, x *machine.Execution) bool {
 		return false
 	}
 	step, err := x.Forward(time.Now(), nil, false, e.childCompensation(ctx))
-	return errors.Is(err, machine.ErrDone) || errors.Is(err, machine.ErrDenied) || step.Ended && inDoubt()
+	if errors.Is(err, machine.ErrDone) || errors.Is(err, machine.ErrDenied) {
+		return true
+	}
+	return step.Ended && inDoubt()
 }

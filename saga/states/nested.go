@@ -30,7 +30,8 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 	if t.stopsFor(err) {
 		return completion{stop: err}
 	}
-	if err != nil && (x == nil || !errors.Is(err, driver.ErrFault)) {
+	endedWithFault := x != nil && errors.Is(err, driver.ErrFault)
+	if err != nil && !endedWithFault {
 		result := machine.Result{Row: c.Row, Failure: t.FailureOf(err)}
 		if errors.Is(err, machine.ErrDenied) {
 			// The nested instance may not be continued, so keep the status of the original attempt.
@@ -42,13 +43,8 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 	if f := i.Failure; f != nil && f.IsFault() && f.CaughtBy(c.State) != "" {
 		return completion{Result: machine.Result{Row: c.Row, Failure: f}}
 	}
-	status := machine.Unknown
-	switch {
-	case c.Mode == machine.Forwarding && i.Status == machine.Succeeded, i.Compensation == "", i.Compensation == machine.Failed:
-		status = i.Status
-	case i.Compensation == machine.Succeeded:
-		status = machine.Failed
-	}
+
+	status := childStatus(i, c.Mode)
 	output := map[string]any{}
 	maps.Copy(output, fromtext.Join(i.EndParams, i.EndText))
 	delete(output, machine.VarElements)
@@ -58,6 +54,21 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 		output[machine.VarSubChanged] = true
 	}
 	return completion{Result: machine.Result{Row: c.Row, Output: output, Status: status}}
+}
+
+// childStatus returns the status of a SubStateMachine state whose nested instance i has ended. An instance that was
+// undone counts as failed.
+func childStatus(i *machine.Instance, mode machine.Mode) machine.Status {
+	if mode == machine.Forwarding && i.Status == machine.Succeeded {
+		return i.Status
+	}
+	switch i.Compensation {
+	case "", machine.Failed:
+		return i.Status
+	case machine.Succeeded:
+		return machine.Failed
+	}
+	return machine.Unknown
 }
 
 // child runs the nested execution to its end, and returns it. The execution may be nil if there is an error.
@@ -70,8 +81,12 @@ func (t *runner) child(ctx context.Context, c machine.Call) (*machine.Execution,
 		return nil, err
 	}
 	if len(ids) > 0 {
-		if x, err := t.resumeChild(ctx, ids[0], c); x != nil || err != nil {
+		x, err := t.resumeChild(ctx, ids[0], c)
+		if err != nil {
 			return x, err
+		}
+		if x != nil {
+			return x, nil
 		}
 	}
 	return t.startChild(ctx, c, ids)
@@ -171,24 +186,10 @@ func (t *runner) run(ctx context.Context, step machine.Step) (*machine.Execution
 // undoChild compensates the nested machine that a SubStateMachine state has run.
 func (t *runner) undoChild(ctx context.Context, c machine.Call) completion {
 	result := completion{Result: machine.Result{Row: c.Row}}
-	ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
-	if err == nil && len(ids) == 0 {
-		err = t.checkNeverBegan(ctx, c.Origin)
-		if err == nil {
-			result.Status = machine.Succeeded
-			return result
-		}
-	}
-	var x *machine.Execution
-	if err == nil {
-		x, err = t.loadChild(ctx, ids[0])
-	}
-	var step machine.Step
-	if err == nil {
-		step, err = x.Compensate(time.Now(), firstMap(c.Input))
-	}
-	if err == nil {
-		x, err = t.nested(x).run(ctx, step)
+	x, neverBegan, err := t.compensateChild(ctx, c)
+	if neverBegan {
+		result.Status = machine.Succeeded
+		return result
 	}
 	if t.stopsFor(err) {
 		return completion{stop: err}
@@ -197,8 +198,36 @@ func (t *runner) undoChild(ctx context.Context, c machine.Call) completion {
 		result.Failure = t.FailureOf(err)
 		return result
 	}
-	result.Status, result.Output = x.Instance.Compensation, fromtext.Join(mapOrNil(x.Instance.EndParams), x.Instance.EndText)
+	result.Status = x.Instance.Compensation
+	result.Output = fromtext.Join(mapOrNil(x.Instance.EndParams), x.Instance.EndText)
 	return result
+}
+
+// compensateChild runs the compensation of the newest nested instance that c.Origin has started, and returns its
+// execution. neverBegan is true if the nested machine never began, so that there is nothing to undo. The execution
+// is also returned with the errors machine.ErrDone and driver.ErrFault.
+func (t *runner) compensateChild(ctx context.Context, c machine.Call) (x *machine.Execution, neverBegan bool, err error) {
+	ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
+	if err != nil {
+		return nil, false, err
+	}
+	if len(ids) == 0 {
+		if err := t.checkNeverBegan(ctx, c.Origin); err != nil {
+			return nil, false, err
+		}
+		return nil, true, nil
+	}
+
+	x, err = t.loadChild(ctx, ids[0])
+	if err != nil {
+		return x, false, err
+	}
+	step, err := x.Compensate(time.Now(), firstMap(c.Input))
+	if err != nil {
+		return x, false, err
+	}
+	x, err = t.nested(x).run(ctx, step)
+	return x, false, err
 }
 
 // checkNeverBegan is called when the log has no nested instance for the row run. That normally proves that the nested
@@ -210,10 +239,13 @@ func (t *runner) checkNeverBegan(ctx context.Context, run *machine.Row) error {
 	if errors.Is(err, sagalog.ErrNotFound) {
 		return nil
 	}
-	if err == nil && !p.Machine.Persist {
-		err = fmt.Errorf("the machine of state row %s is not in the log", run.ID)
+	if err != nil {
+		return err
 	}
-	return err
+	if !p.Machine.Persist {
+		return fmt.Errorf("the machine of state row %s is not in the log", run.ID)
+	}
+	return nil
 }
 
 // mapOrNil converts a nil map to an untyped nil.
@@ -229,8 +261,11 @@ func mapOrNil(m map[string]any) any {
 func (e *Engine) childCompensation(ctx context.Context) func(origin *machine.Row) (machine.Status, error) {
 	return func(origin *machine.Row) (machine.Status, error) {
 		ids, err := e.Store.Children(ctx, driver.ChildOf(origin))
-		if err != nil || len(ids) == 0 {
+		if err != nil {
 			return "", err
+		}
+		if len(ids) == 0 {
+			return "", nil
 		}
 		log, err := e.Store.Load(ctx, ids[0])
 		if err != nil {

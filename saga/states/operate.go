@@ -1,7 +1,6 @@
 package states
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +24,10 @@ func (e *Engine) Forward(ctx context.Context, id string, params map[string]any, 
 func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.operate(ctx, id, nil, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
 		if driver.InRollback(x.Instance) {
-			return machine.Step{}, cmp.Or(e.checkNotCompensating(x.Instance), machine.ErrDone)
+			if err := e.checkNotCompensating(x.Instance); err != nil {
+				return machine.Step{}, err
+			}
+			return machine.Step{}, machine.ErrDone
 		}
 		return e.forward(ctx, x, params, false)
 	})
@@ -111,12 +113,13 @@ func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Defini
 // and launches the saga. If there is nothing to do, it returns the saga's current state instead of a Run.
 func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Definition, begin func(*machine.Execution) (machine.Step, error)) (*driver.Run, *driver.Saga, error) {
 	x, err := e.reload(log, d)
-	if err == nil {
-		err = e.checkResumable(life, x)
-	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", log.Instance.ID, err)
 	}
+	if err := e.checkResumable(life, x); err != nil {
+		return nil, nil, fmt.Errorf("saga %s: %w", log.Instance.ID, err)
+	}
+
 	step, err := begin(x)
 	if errors.Is(err, machine.ErrDone) {
 		return nil, outcome(x), nil
@@ -127,11 +130,10 @@ func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Defini
 
 	t := e.newRunner(x)
 	t.earlier = e.earlierBuild(x, nil)
-	err = t.checkAll(x.Outstanding())
-	if err == nil {
-		err = t.commit(life, &step)
+	if err := t.checkAll(x.Outstanding()); err != nil {
+		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)
 	}
-	if err != nil {
+	if err := t.commit(life, &step); err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)
 	}
 	return t.launch(life, step, nil), nil, nil

@@ -36,8 +36,12 @@ func refusedIfUnchanged(result sql.Result, err error) error {
 	if err != nil {
 		return err
 	}
-	if n, err := result.RowsAffected(); err != nil || n > 0 {
+	changed, err := result.RowsAffected()
+	if err != nil {
 		return err
+	}
+	if changed > 0 {
+		return nil
 	}
 	return errRefused
 }

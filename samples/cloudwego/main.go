@@ -27,7 +27,9 @@ func main() {
 }
 
 func start(_ context.Context, env *demo.Env) (url string, stop func(), err error) {
-	stockAddress, stopStock := serveKitex(func(options ...kitex.Option) kitex.Server { return newStockServer(env.Stock, options...) })
+	stockAddress, stopStock := serveKitex(func(options ...kitex.Option) kitex.Server {
+		return newStockServer(env.Stock, options...)
+	})
 	accountURL, stopAccount := serveHertz(accountService{env.Accounts}.register)
 	orders, err := newOrderService(env.App, env.Orders, stockAddress, accountURL)
 	if err != nil {

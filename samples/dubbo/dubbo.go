@@ -49,10 +49,13 @@ func application() *global.ApplicationConfig {
 // serve starts a Dubbo server on a free loopback port, and waits until it is ready. handlers maps interface names to
 // their implementations.
 func serve(rpc string, handlers map[string]any) (remote, error) {
-	at, option := remote{protocol: constant.TriProtocol}, protocol.WithTriple()
+	at := remote{protocol: constant.TriProtocol}
+	option := protocol.WithTriple()
 	if rpc == "dubbo" {
-		at.protocol, option = constant.DubboProtocol, protocol.WithDubbo()
+		at.protocol = constant.DubboProtocol
+		option = protocol.WithDubbo()
 	}
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return at, err

@@ -109,13 +109,12 @@ func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err 
 // wire starts the stock and points services, and returns an order service that is connected to them.
 func wire(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir string, pointsDB *sql.DB) (*orders, error) {
 	o := &orders{tm: c.TM(), out: out}
-	var stockDB *sql.DB
 	var err error
 	o.db, err = open(ctx, c.RM(), dir, "orders")
 	if err != nil {
 		return nil, err
 	}
-	stockDB, err = open(ctx, c.RM(), dir, "stock")
+	stockDB, err := open(ctx, c.RM(), dir, "stock")
 	if err != nil {
 		return nil, err
 	}

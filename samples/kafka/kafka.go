@@ -21,9 +21,11 @@ const idHeader = "message-id"
 func sender(producer *kgo.Client) func(context.Context, []outbox.Message) error {
 	return func(ctx context.Context, messages []outbox.Message) error {
 		for _, records := range rounds(messages) {
-			if err := producer.ProduceSync(ctx, records...).FirstErr(); errors.Is(err, kerr.MessageTooLarge) {
+			err := producer.ProduceSync(ctx, records...).FirstErr()
+			if errors.Is(err, kerr.MessageTooLarge) {
 				return fmt.Errorf("%w: %w", outbox.ErrRefused, err)
-			} else if err != nil {
+			}
+			if err != nil {
 				return err
 			}
 		}

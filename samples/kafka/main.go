@@ -43,15 +43,22 @@ func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	letters, err := run(ctx, o)
-	if err == nil && *asJSON {
-		err = json.NewEncoder(os.Stdout).Encode(letters)
-	} else {
-		for _, order := range slices.Sorted(maps.Keys(letters)) {
-			fmt.Println("order", order, letters[order])
-		}
-	}
 	if err != nil {
+		printLetters(letters) // the letters that were written before the error
 		log.Fatal(err)
+	}
+	if !*asJSON {
+		printLetters(letters)
+		return
+	}
+	if err := json.NewEncoder(os.Stdout).Encode(letters); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func printLetters(letters map[string][]string) {
+	for _, order := range slices.Sorted(maps.Keys(letters)) {
+		fmt.Println("order", order, letters[order])
 	}
 }
 
@@ -98,11 +105,14 @@ func run(ctx context.Context, o options) (map[string][]string, error) {
 
 	placed := 0
 	for id := 1; id <= 8; id++ {
-		if err := shop.place(ctx, id); err == nil {
-			placed++
-		} else if !errors.Is(err, errDeclined) {
+		err := shop.place(ctx, id)
+		if errors.Is(err, errDeclined) {
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
+		placed++
 	}
 	log.Printf("%d orders are placed; waiting for their messages in the topic %s", placed, topic)
 	return writeLetters(ctx, kafka, dir, 2*placed) // each order has a receipt and a reminder

@@ -79,10 +79,13 @@ func (o *orders) place(ctx context.Context, id int) error {
 		if err != nil {
 			return err
 		}
-		if err := tx.Commit(); err != nil || id%4 != 0 {
+		if err := tx.Commit(); err != nil {
 			return err
 		}
-		return errDeclined
+		if id%4 == 0 {
+			return errDeclined
+		}
+		return nil
 	})
 }
 
@@ -98,15 +101,24 @@ func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, n int) 
 	if err := errors.Join(err, outbox.CreateInboxTable(ctx, db, "sqlite")); err != nil {
 		return nil, err
 	}
-	box, err := outbox.OpenInbox(ctx, db, "sqlite", "letters")
+
 	letters := map[string][]string{}
-	for err == nil && n > 0 {
-		err = consume(ctx, consumer, box, func(tx *sql.Tx, r *kgo.Record) error {
-			order, kind := string(r.Key), string(r.Value)
-			letters[order], n = append(letters[order], kind), n-1
-			_, err := tx.ExecContext(ctx, "INSERT INTO letters (order_id, kind) VALUES (?, ?)", order, kind)
-			return err
-		})
+	box, err := outbox.OpenInbox(ctx, db, "sqlite", "letters")
+	if err != nil {
+		return letters, err
 	}
-	return letters, err
+	writeLetter := func(tx *sql.Tx, r *kgo.Record) error {
+		order := string(r.Key)
+		kind := string(r.Value)
+		letters[order] = append(letters[order], kind)
+		n--
+		_, err := tx.ExecContext(ctx, "INSERT INTO letters (order_id, kind) VALUES (?, ?)", order, kind)
+		return err
+	}
+	for n > 0 {
+		if err := consume(ctx, consumer, box, writeLetter); err != nil {
+			return letters, err
+		}
+	}
+	return letters, nil
 }

@@ -14,8 +14,12 @@ func update(ctx context.Context, db *sql.DB, refusal error, query string, args .
 	if err != nil {
 		return err
 	}
-	if n, err := result.RowsAffected(); err != nil || n > 0 {
+	changed, err := result.RowsAffected()
+	if err != nil {
 		return err
+	}
+	if changed > 0 {
+		return nil
 	}
 	return refusal
 }

@@ -43,7 +43,8 @@ func (a *api) handler() http.Handler {
 // existing saga instead.
 func (a *api) placeOrder(r *http.Request) (any, error) {
 	var order Order
-	if err := json.NewDecoder(r.Body).Decode(&order); err != nil || order.ID == "" || order.Quantity < 1 {
+	err := json.NewDecoder(r.Body).Decode(&order)
+	if err != nil || order.ID == "" || order.Quantity < 1 {
 		return nil, &statusError{http.StatusBadRequest, "send an order as JSON, with an id and a positive quantity"}
 	}
 	wait, err := waitParameter(r)
@@ -75,11 +76,12 @@ func (a *api) getOrder(r *http.Request) (any, error) {
 // keeps the signal until it is. If the order has already ended, the payment is refunded.
 func (a *api) paymentWebhook(r *http.Request) (any, error) {
 	var payment Payment
-	if err := json.NewDecoder(r.Body).Decode(&payment); err != nil || payment.ID == "" || payment.OrderID == "" {
+	err := json.NewDecoder(r.Body).Decode(&payment)
+	if err != nil || payment.ID == "" || payment.OrderID == "" {
 		return nil, &statusError{http.StatusBadRequest, "send a payment as JSON, with an id and an order"}
 	}
 	// The key makes a repeated webhook harmless: if the order has used this payment, the repetition succeeds too.
-	err := a.engine.SignalByKey(r.Context(), payment.OrderID, signalPaid, payment, saga.SignalOptions{Key: payment.ID})
+	err = a.engine.SignalByKey(r.Context(), payment.OrderID, signalPaid, payment, saga.SignalOptions{Key: payment.ID})
 	if errors.Is(err, saga.ErrEnded) {
 		return none{}, a.services.refund(r.Context(), payment)
 	}
@@ -107,7 +109,8 @@ func (a *api) refundOrder(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := a.engine.Compensate(r.Context(), s.ID, nil); err != nil && !errors.Is(err, saga.ErrUndoRequested) {
+	_, err = a.engine.Compensate(r.Context(), s.ID, nil)
+	if err != nil && !errors.Is(err, saga.ErrUndoRequested) {
 		return nil, err
 	}
 	return a.status(r.Context(), r.PathValue("id"))
@@ -185,12 +188,15 @@ type statusError struct {
 
 func (e *statusError) Error() string { return e.message }
 
+// maxBodySize is the limit on the size of a request's body, in bytes.
+const maxBodySize = 16 << 10
+
 // endpoint is an HTTP handler that returns its response, which is then sent as JSON. Unexpected errors become status
 // 503, which asks the caller to retry.
 type endpoint func(*http.Request) (any, error)
 
 func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, 16<<10)
+	r.Body = http.MaxBytesReader(w, r.Body, maxBodySize)
 	answer, err := e(r)
 	var known *statusError
 	switch {

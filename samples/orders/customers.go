@@ -60,7 +60,8 @@ type customer struct {
 func playOrder(ctx context.Context, s scenario, replicas []string, expiry time.Duration) *customer {
 	c := &customer{replicas: replicas, nextReplica: mathrand.N(len(replicas)), expiry: expiry}
 	// The ID is long on purpose: a business key may exceed the 48 characters of its column in the saga log.
-	c.order = Order{ID: "customer-" + rand.Text()[:17] + "-order-" + rand.Text(), Item: lamp, Quantity: 1 + mathrand.N(3), Address: "Lisbon"}
+	id := "customer-" + rand.Text()[:17] + "-order-" + rand.Text()
+	c.order = Order{ID: id, Item: lamp, Quantity: 1 + mathrand.N(3), Address: "Lisbon"}
 	for _, act := range s.actions {
 		act(ctx, c)
 	}
@@ -123,8 +124,11 @@ func placeAndSleepUntilExpiry(ctx context.Context, c *customer) {
 //
 // request stores a failure in c.err, and does nothing if c.err is already set.
 func (c *customer) request(ctx context.Context, path string, body, answer any) {
+	if c.err != nil {
+		return
+	}
 	pause := 50 * time.Millisecond
-	for c.err == nil {
+	for {
 		c.nextReplica = (c.nextReplica + 1) % len(c.replicas)
 		status, text, err := send(ctx, http.MethodPost, c.replicas[c.nextReplica]+path, nil, body)
 		switch {
@@ -135,6 +139,7 @@ func (c *customer) request(ctx context.Context, path string, body, answer any) {
 			return // too late to cancel
 		case status/100 == 4 || ctx.Err() != nil:
 			c.err = fmt.Errorf("order %s, last seen as %q: %w", c.order.ID, c.status.State, err)
+			return
 		default:
 			sleep(ctx, pause+mathrand.N(pause))
 			pause = min(2*pause, 10*time.Second)
@@ -168,7 +173,9 @@ func listOrders(ctx context.Context, replica string, state sagalog.State) ([]Ord
 func checkList(listed []OrderStatus, state sagalog.State, customers []*customer) error {
 	var faults []error
 	for _, c := range customers {
-		if isListed := slices.Contains(listed, c.status); isListed != (c.status.State == state) {
+		isListed := slices.Contains(listed, c.status)
+		shouldBeListed := c.status.State == state
+		if isListed != shouldBeListed {
 			faults = append(faults, fmt.Errorf("the list of %s orders contradicts the answer %+v", state, c.status))
 		}
 	}

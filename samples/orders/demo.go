@@ -87,8 +87,11 @@ func awaitBooks(ctx context.Context, servicesDB *sql.DB, customers []*customer) 
 	deadline := time.Now().Add(time.Minute)
 	for {
 		b, err := readBooks(ctx, servicesDB)
-		if err != nil || b.check(customers) == nil || time.Now().After(deadline) {
+		if err != nil {
 			return b, err
+		}
+		if b.check(customers) == nil || time.Now().After(deadline) {
+			return b, nil // after the deadline, the caller's own check reports the violations
 		}
 		sleep(ctx, 100*time.Millisecond)
 	}

@@ -38,12 +38,13 @@ func openServices(ctx context.Context, db *sql.DB, driver string) (*services, er
 	if err := fence.CreateTable(ctx, db, driver); err != nil {
 		return nil, err
 	}
-	for _, statement := range []string{
+	statements := []string{
 		"CREATE TABLE IF NOT EXISTS orders_stock (item VARCHAR(50) PRIMARY KEY, available INT NOT NULL)",
 		"CREATE TABLE IF NOT EXISTS orders_journal (action VARCHAR(20) NOT NULL, subject TEXT NOT NULL)",
 		fmt.Sprintf("INSERT INTO orders_stock SELECT '%s', %d FROM (SELECT COUNT(*) AS n FROM orders_stock) AS items WHERE n = 0",
 			lamp, initialStock),
-	} {
+	}
+	for _, statement := range statements {
 		if _, err := db.ExecContext(ctx, statement); err != nil {
 			return nil, fmt.Errorf("create the services' tables: %w", err)
 		}

@@ -45,7 +45,8 @@ func (b Bank) Transfer(ctx context.Context, from, to uint, amount int) error {
 		return fmt.Errorf("the amount is %d: it must be positive", amount)
 	}
 	if from > to { // lock the lower account first, so that opposite transfers cannot deadlock
-		from, to, amount = to, from, -amount
+		from, to = to, from
+		amount = -amount
 	}
 	return b.Client.TM().Run(ctx, tm.Options{Name: "transfer"}, func(ctx context.Context) error {
 		if err := b.add(ctx, from, -amount); err != nil {
@@ -64,8 +65,12 @@ func (b Bank) add(ctx context.Context, account uint, amount int) error {
 	if err != nil {
 		return err
 	}
-	if n, err := result.RowsAffected(); err != nil || n == 1 {
+	changed, err := result.RowsAffected()
+	if err != nil {
 		return err
 	}
-	return fmt.Errorf("account %d: %w", account, ErrRefused)
+	if changed != 1 {
+		return fmt.Errorf("account %d: %w", account, ErrRefused)
+	}
+	return nil
 }

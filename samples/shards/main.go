@@ -101,10 +101,11 @@ func migrate(ctx context.Context, cfg datasource.Config, shard uint) error {
 		return err
 	}
 	defer db.Close()
-	for _, statement := range []string{
+	statements := []string{
 		"CREATE TABLE IF NOT EXISTS %[1]s (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)",
 		"INSERT INTO %[1]s SELECT %[2]d, 100 FROM (SELECT COUNT(*) AS n FROM %[1]s) AS accounts WHERE n = 0",
-	} {
+	}
+	for _, statement := range statements {
 		if _, err := db.ExecContext(ctx, fmt.Sprintf(statement, tableOf(shard), shard)); err != nil {
 			return err
 		}
@@ -123,7 +124,8 @@ type transfer struct {
 
 // show makes a transfer, and prints its outcome and the resulting balances.
 func show(ctx context.Context, out io.Writer, asJSON bool, bank Bank, t transfer) (err error) {
-	switch err := bank.Transfer(ctx, t.From, t.To, t.Amount); {
+	err = bank.Transfer(ctx, t.From, t.To, t.Amount)
+	switch {
 	case err == nil:
 		t.Outcome = "committed"
 	case errors.Is(err, ErrRefused):

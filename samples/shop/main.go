@@ -157,7 +157,8 @@ func isolate(cmd *cobra.Command, cfg play.Config) error {
 	}
 	again := exec.CommandContext(cmd.Context(), self, os.Args[1:]...)
 	again.Env = append(os.Environ(), programsVariable+"="+string(built))
-	again.Stdout, again.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
+	again.Stdout = cmd.OutOrStdout()
+	again.Stderr = cmd.ErrOrStderr()
 	again.Cancel = func() error { return again.Process.Signal(os.Interrupt) }
 	err = child.Isolated(again)
 	if errors.Is(err, child.ErrNotIsolated) {
@@ -174,10 +175,11 @@ func show(ctx context.Context, cfg play.Config, asJSON bool, out, notes io.Write
 		cfg.Out = notes
 	}
 	report, err := play.Run(ctx, cfg)
-	if asJSON && (err == nil || errors.Is(err, play.ErrInconsistent)) {
-		encoder := json.NewEncoder(out)
-		encoder.SetIndent("", "  ")
-		err = errors.Join(err, encoder.Encode(report))
+	hasReport := err == nil || errors.Is(err, play.ErrInconsistent)
+	if !asJSON || !hasReport {
+		return err
 	}
-	return err
+	encoder := json.NewEncoder(out)
+	encoder.SetIndent("", "  ")
+	return errors.Join(err, encoder.Encode(report))
 }

@@ -33,11 +33,12 @@ It needs Go, Python, pip, Node.js and npm.`,
 				crowd.Out = cmd.ErrOrStderr()
 			}
 			err := runPolyglot(cmd, crowd)
-			if asJSON && (err == nil || errors.Is(err, play.ErrInconsistent)) {
-				report := map[string]any{"orders": crowd.Orders, "consistent": err == nil}
-				err = errors.Join(err, json.NewEncoder(cmd.OutOrStdout()).Encode(report))
+			hasReport := err == nil || errors.Is(err, play.ErrInconsistent)
+			if !asJSON || !hasReport {
+				return err
 			}
-			return err
+			report := map[string]any{"orders": crowd.Orders, "consistent": err == nil}
+			return errors.Join(err, json.NewEncoder(cmd.OutOrStdout()).Encode(report))
 		},
 	}
 	cmd.Flags().IntVar(&crowd.Orders, "orders", 1000, "how many orders are placed")

@@ -37,10 +37,11 @@ func main() {
 	flag.Parse()
 	ctx := context.Background()
 	blocks, release, err := open(ctx, *store, *at)
-	if err == nil {
-		err = errors.Join(measure(ctx, blocks, max(*count, 1)), release())
-	}
 	if err != nil {
+		log.Fatal(err)
+	}
+	measureErr := measure(ctx, blocks, max(*count, 1))
+	if err := errors.Join(measureErr, release()); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -50,7 +51,8 @@ func open(ctx context.Context, store, at string) (_ archive.Store, release func(
 	switch store {
 	case "embedded":
 		dir, err := os.MkdirTemp("", "bench-history")
-		return sqlite.New(filepath.Join(dir, "history.db"), 0, slog.Default()), func() error { return os.RemoveAll(dir) }, err
+		release = func() error { return os.RemoveAll(dir) }
+		return sqlite.New(filepath.Join(dir, "history.db"), 0, slog.Default()), release, err
 	case "redis":
 		s, err := redis.Open(ctx, redis.Config{Address: at})
 		if err != nil {
@@ -75,22 +77,39 @@ func measure(ctx context.Context, blocks archive.Store, count int) error {
 		return err
 	}
 	fmt.Printf("recorded %d: %v and %d bytes each\n", count, time.Since(began)/time.Duration(count), h.Stats().Bytes/int64(count))
+
 	times := make([]time.Duration, 51)
 	for i := range times {
 		key := "order-" + strconv.Itoa(rand.IntN(count))
 		began := time.Now()
-		for f, found := (operator.HistoryFilter{Key: key, Limit: 50}), 0; found == 0 || f.Cursor != ""; {
-			page, err := h.Search(ctx, f)
-			found = found + len(page.Items)
-			f.Cursor = page.Next
-			if err != nil || found == 0 && page.Next == "" {
-				return errors.Join(fmt.Errorf("%s was not found", key), err)
-			}
+		if err := searchByKey(ctx, h, key); err != nil {
+			return err
 		}
 		times[i] = time.Since(began)
 	}
 	slices.Sort(times)
 	fmt.Printf("search by key: median %v, slowest of %d %v\n", times[len(times)/2], len(times), slices.Max(times))
+	return nil
+}
+
+// searchByKey reads all pages of a search for a business key. It returns an error if no transaction has the key.
+func searchByKey(ctx context.Context, h *history.History, key string) error {
+	filter := operator.HistoryFilter{Key: key, Limit: 50}
+	found := 0
+	for {
+		page, err := h.Search(ctx, filter)
+		if err != nil {
+			return errors.Join(fmt.Errorf("%s was not found", key), err)
+		}
+		found += len(page.Items)
+		if page.Next == "" {
+			break
+		}
+		filter.Cursor = page.Next
+	}
+	if found == 0 {
+		return fmt.Errorf("%s was not found", key)
+	}
 	return nil
 }
 
@@ -103,14 +122,17 @@ func fill(ctx context.Context, h *history.History, count int) error {
 	}
 	b := storage.Batch{At: time.Now().UnixMilli() - 10*int64(count), Finish: &storage.Tombstone{}}
 	for i := range count {
-		b.At, b.XID = b.At+10, "10.0.0.5:8091:"+strconv.FormatInt(6_123_456_789_012_345_678+3*int64(i), 10)
+		b.At += 10
+		b.XID = "10.0.0.5:8091:" + strconv.FormatInt(6_123_456_789_012_345_678+3*int64(i), 10)
 		s.Global.BeganAt = b.At - rand.Int64N(50)
 		b.Finish.Outcome = protocol.StatusCommitted
 		s.Global.Labels = storage.Labels("qiao:key=order-" + strconv.Itoa(i))
 		if i%50 == 0 {
-			b.Finish.Outcome, s.Global.Labels = protocol.StatusRollbacked, s.Global.Labels.With(storage.LabelCause, "sold out")
+			b.Finish.Outcome = protocol.StatusRollbacked
+			s.Global.Labels = s.Global.Labels.With(storage.LabelCause, "sold out")
 		}
-		if h.Finished(&s, &b); (count-i)%50_000 == 1 {
+		h.Finished(&s, &b)
+		if remaining := count - i; remaining%50_000 == 1 {
 			// A search waits until the history's write queue is empty. Search now and then, so that the writer can
 			// catch up.
 			if _, err := h.Search(ctx, operator.HistoryFilter{Since: time.Now(), Limit: 1}); err != nil {

@@ -61,10 +61,10 @@ func (n *node) stop() {
 // acknowledgement.
 func (n *node) toggleProfiles() error {
 	command := []byte{'\n'}
-	_, err := n.in.Write(command)
-	if err == nil {
-		_, err = n.out.Read(command)
+	if _, err := n.in.Write(command); err != nil {
+		return err
 	}
+	_, err := n.out.Read(command)
 	return err
 }
 
@@ -74,7 +74,8 @@ func findLeader(ctx context.Context, nodes []*node) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	client := http.Client{Timeout: 5 * time.Second}
-	for last := -1; ; {
+	last := -1 // the leader's index in the previous poll
+	for {
 		select {
 		case <-ctx.Done():
 			return 0, fmt.Errorf("wait for a leader: %w", ctx.Err())

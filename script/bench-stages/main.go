@@ -88,15 +88,17 @@ func measure(o load.Options, profiles string) (*result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	leader := nodes[at]
 	follower := nodes[(at+1)%len(nodes)]
 	before, err := traffic(leader, follower)
-	if err == nil {
-		err = leader.toggleProfiles()
-	}
 	if err != nil {
 		return nil, err
 	}
+	if err := leader.toggleProfiles(); err != nil {
+		return nil, err
+	}
+
 	o.Target = leader.address
 	report, err := load.Run(ctx, o, func(p load.Progress) { log.Printf("%d committed, %d errors", p.Committed, p.Errors) })
 	if err != nil {

@@ -52,10 +52,10 @@ func profile(dir string) error {
 			pprof.StopCPUProfile()
 			err = saveProfiles(dir, cpu.Bytes())
 		}
-		if err == nil {
-			_, err = os.Stdout.Write(command)
-		}
 		if err != nil {
+			return err
+		}
+		if _, err := os.Stdout.Write(command); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"path"
@@ -66,11 +67,8 @@ func stageTimes(ctx context.Context, profile string, transactions uint64) (map[s
 			return nil, err
 		}
 		for name, functions := range stages {
-			in[name] = true
-			for _, f := range functions {
-				if !strings.Contains(stack, f) {
-					delete(in, name)
-				}
+			if containsAll(stack, functions) {
+				in[name] = true
 			}
 		}
 		for name := range in {
@@ -78,6 +76,16 @@ func stageTimes(ctx context.Context, profile string, transactions uint64) (map[s
 		}
 	}
 	return micros, nil
+}
+
+// containsAll reports whether a stack contains every one of the function names.
+func containsAll(stack string, functions []string) bool {
+	for _, f := range functions {
+		if !strings.Contains(stack, f) {
+			return false
+		}
+	}
+	return true
 }
 
 // sources caches the lines of source files, by path.
@@ -91,13 +99,14 @@ type sources map[string][]string
 func (s sources) locksHeld(stack string) (map[string]bool, error) {
 	held := make(map[string]bool)
 	for _, m := range method.FindAllStringSubmatch(stack, -1) {
-		dir, receiver, file := m[1], m[2], path.Join(m[1], path.Base(m[3]))
-		if strings.Contains(m[0], ".func") {
+		frame, dir, receiver, fullPath, lineNumber := m[0], m[1], m[2], m[3], m[4]
+		file := path.Join(dir, path.Base(fullPath))
+		if strings.Contains(frame, ".func") {
 			// A closure may run outside of the method that contains it. If it runs under a lock, the method that holds
 			// the lock is on the stack too.
 			continue
 		}
-		if !strings.HasSuffix(m[3], file) {
+		if !strings.HasSuffix(fullPath, file) {
 			continue // inlined from another package
 		}
 		if s[file] == nil {
@@ -107,8 +116,9 @@ func (s sources) locksHeld(stack string) (map[string]bool, error) {
 			}
 			s[file] = strings.Split(string(text), "\n")
 		}
-		line, _ := strconv.Atoi(m[4])
-		if lock := heldAtEnd(s[file][:min(line, len(s[file]))]); lock != "" {
+		line, _ := strconv.Atoi(lineNumber)
+		linesUpToCall := s[file][:min(line, len(s[file]))]
+		if lock := heldAtEnd(linesUpToCall); lock != "" {
 			name := path.Base(dir) + "." + receiver + " " + lock
 			held["lock: "+cmp.Or(lockNames[name], name)] = true
 		}
@@ -120,19 +130,28 @@ func (s sources) locksHeld(stack string) (map[string]bool, error) {
 // It searches backwards through the enclosing blocks, by indentation, for a Lock call that no Unlock follows.
 func heldAtEnd(lines []string) string {
 	last := len(lines) - 1
-	for i, depth := last, 1<<30; i >= 0 && depth > 0; i-- {
+	depth := math.MaxInt // the smallest indentation so far; 0 is the function's first line
+	for i := last; i >= 0 && depth > 0; i-- {
 		code := strings.TrimLeft(lines[i], "\t")
-		if indent := len(lines[i]) - len(code); code != "" && indent <= depth {
-			depth = indent
-			switch op := lockOp.FindStringSubmatch(code); {
-			case op == nil:
-			case op[2] == "Lock" && i < last:
-				return op[1]
-			case op[2] == "RLock" && i < last:
-				return op[1] + ", readers in parallel"
-			default:
-				return ""
-			}
+		indent := len(lines[i]) - len(code)
+		if code == "" || indent > depth {
+			continue // a blank line, or a block that does not enclose the last line
+		}
+		depth = indent
+		call := lockOp.FindStringSubmatch(code)
+		if call == nil {
+			continue
+		}
+		mutex, operation := call[1], call[2]
+		switch {
+		case i == last:
+			return "" // the sample is inside the Lock or Unlock call itself
+		case operation == "Lock":
+			return mutex
+		case operation == "RLock":
+			return mutex + ", readers in parallel"
+		default:
+			return "" // the mutex has been unlocked
 		}
 	}
 	return ""

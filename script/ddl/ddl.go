@@ -20,18 +20,24 @@ var ErrIncomplete = errors.New("a table is there, but lacks columns")
 // Create runs a script that creates missing tables, and then checks that each table has all columns of the script. If
 // an existing table lacks columns, the error wraps ErrIncomplete and explains how to repair the table.
 func Create(ctx context.Context, db *sql.DB, script string) error {
-	created := Run(ctx, db, script)
+	runErr := Run(ctx, db, script)
+	// Check the columns even if the script has failed, and prefer the more helpful ErrIncomplete to the script's error.
 	for _, statement := range Statements(script) {
 		table, columns := columnsOf(statement)
 		if table == "" {
 			continue
 		}
-		if err := Ask(ctx, db, "SELECT "+columns+" FROM "+table+" WHERE 1 = 0"); err != nil && Ask(ctx, db, "SELECT 1 FROM "+table+" WHERE 1 = 0") == nil {
+		err := Ask(ctx, db, "SELECT "+columns+" FROM "+table+" WHERE 1 = 0")
+		if err == nil {
+			continue
+		}
+		tableExists := Ask(ctx, db, "SELECT 1 FROM "+table+" WHERE 1 = 0") == nil
+		if tableExists {
 			return fmt.Errorf("%w: %s: %w; add them as the script that creates the table has them, or, if it is empty, drop it and create it again",
 				ErrIncomplete, table, err)
 		}
 	}
-	return created
+	return runErr
 }
 
 // Ask runs a query, discards its rows, and returns its error. Callers use it to probe whether a table or column exists.

@@ -103,7 +103,9 @@ func tryAll(ctx context.Context, b *bench, mutants []mutant, out io.Writer) ([]v
 				mu.Lock()
 				if err != nil {
 					failed = append(failed, err)
-					v.by, _, _ = strings.Cut(fmt.Sprint("NO VERDICT: ", cmp.Or(errors.Unwrap(err), err)), "\n")
+					// Show only the first line of the cause. The full error is returned at the end.
+					cause := cmp.Or(errors.Unwrap(err), err)
+					v.by, _, _ = strings.Cut(fmt.Sprint("NO VERDICT: ", cause), "\n")
 				}
 				verdicts[i] = v
 				tried++

@@ -74,8 +74,8 @@ func parse(name, text string) ([]mutant, error) {
 			return nil, fmt.Errorf("%s:%d: %q is no part of a mutant: want =, file, suite, or a line of the change", name, number, line)
 		}
 	}
-	for i := range all {
-		if m := &all[i]; m.file == "" || len(m.suite) == 0 || m.old == m.new {
+	for _, m := range all {
+		if m.file == "" || len(m.suite) == 0 || m.old == m.new {
 			return nil, fmt.Errorf("%s: mutant %q needs a file, a suite and a change", name, m.name)
 		}
 	}

@@ -60,13 +60,13 @@ func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error)
 		return verdict{}, err
 	}
 	defer os.Remove(base + ".test")
-	var v verdict
-	err = b.build(ctx, base+".test", m.suite[0], "-overlay", base+".json")
-	if err == nil {
-		v, err = judge(m.suite,
-			func(suite []string) (string, error) { return b.run(ctx, base+".test", suite) },
-			func(suite []string) (string, error) { return b.runOriginal(ctx, suite) })
+	if err := b.build(ctx, base+".test", m.suite[0], "-overlay", base+".json"); err != nil {
+		return verdict{}, fmt.Errorf("mutant %q: %w", m.name, err)
 	}
+
+	runMutated := func(suite []string) (string, error) { return b.run(ctx, base+".test", suite) }
+	runOriginal := func(suite []string) (string, error) { return b.runOriginal(ctx, suite) }
+	v, err := judge(m.suite, runMutated, runOriginal)
 	if err != nil {
 		return verdict{}, fmt.Errorf("mutant %q: %w", m.name, err)
 	}
@@ -81,20 +81,31 @@ type runner func(suite []string) (string, error)
 // fail with it again. This rules out a suite that always fails, or that fails because the machine is busy.
 func judge(suite []string, mutated, original runner) (verdict, error) {
 	output, err := mutated(suite)
-	if err != nil || output == "" {
+	if err != nil {
 		return verdict{by: "NOT CAUGHT"}, err
+	}
+	if output == "" {
+		return verdict{by: "NOT CAUGHT"}, nil
 	}
 	if m := replayLine.FindStringSubmatch(output); m != nil {
 		suite = append(slices.Clone(suite), "-seed", m[1])
 	}
-	switch control, err := original(suite); {
-	case err != nil:
+
+	originalOutput, err := original(suite)
+	if err != nil {
 		return verdict{}, err
-	case control != "":
-		return verdict{}, fmt.Errorf("%s fails without a mutant:\n%s", strings.Join(suite, " "), control)
 	}
-	if again, err := mutated(suite); err != nil || again == "" {
-		return verdict{by: "NOT CAUGHT: only the first of two runs failed, at " + complaint(output)}, err
+	if originalOutput != "" {
+		return verdict{}, fmt.Errorf("%s fails without a mutant:\n%s", strings.Join(suite, " "), originalOutput)
+	}
+
+	unconfirmed := verdict{by: "NOT CAUGHT: only the first of two runs failed, at " + complaint(output)}
+	secondOutput, err := mutated(suite)
+	if err != nil {
+		return unconfirmed, err
+	}
+	if secondOutput == "" {
+		return unconfirmed, nil
 	}
 	return verdict{caught: true, by: complaint(output)}, nil
 }
@@ -102,8 +113,9 @@ func judge(suite []string, mutated, original runner) (verdict, error) {
 // runOriginal runs a suite without a mutant. Each package is built once.
 func (b *bench) runOriginal(ctx context.Context, suite []string) (string, error) {
 	binary := filepath.Join(b.dir, url.PathEscape(suite[0])+".test")
-	built, _ := b.originals.LoadOrStore(binary, sync.OnceValue(func() error { return b.build(ctx, binary, suite[0]) }))
-	if err := built.(func() error)(); err != nil {
+	cached, _ := b.originals.LoadOrStore(binary, sync.OnceValue(func() error { return b.build(ctx, binary, suite[0]) }))
+	buildOnce := cached.(func() error)
+	if err := buildOnce(); err != nil {
 		return "", err
 	}
 	return b.run(ctx, binary, suite)

@@ -39,16 +39,18 @@ func leaveOutDuplicates(releases []*release, changedOnly bool) error {
 			}
 			var kept []string
 			for _, name := range s.tests {
-				f, ok := own[name]
-				switch reason := reasons[test{s.Package, f}]; {
-				case !ok || s.hasDifference(name):
+				f, hasFingerprint := own[name]
+				if !hasFingerprint || s.hasDifference(name) {
 					kept = append(kept, name)
-				case reason == "":
-					kept = append(kept, name)
-					reasons[test{s.Package, f}] = "unchanged in " + r.Commit
-				default:
-					s.LeftOut = append(s.LeftOut, note{name, reason})
+					continue
 				}
+				key := test{s.Package, f}
+				if reason := reasons[key]; reason != "" {
+					s.LeftOut = append(s.LeftOut, note{name, reason})
+					continue
+				}
+				kept = append(kept, name)
+				reasons[key] = "unchanged in " + r.Commit
 			}
 			s.tests = kept
 		}

@@ -65,8 +65,9 @@ func parseExpectations(text []byte) (e expectations, err error) {
 		return e, err
 	}
 	for _, d := range e.Differences {
+		hasOneReason := (d.Change != "") != (d.Corrects != "")
 		switch {
-		case len(d.Tests) == 0 || d.Output == nil || (d.Change == "") == (d.Corrects == ""):
+		case len(d.Tests) == 0 || d.Output == nil || !hasOneReason:
 			return e, fmt.Errorf("%s %s: a difference needs tests, output, and either change or corrects", d.Package, d.Tests)
 		case d.Change != "" && !slices.Contains(incompatibleChanges, d.Change):
 			return e, fmt.Errorf("unknown change %q: want one of %s", d.Change, strings.Join(incompatibleChanges, ", "))
@@ -101,6 +102,9 @@ func matchTest(name, pattern string) bool {
 func matchPackage(dir string, patterns ...string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		prefix, below := strings.CutSuffix(path.Clean(pattern), "...")
-		return dir == prefix || below && strings.HasPrefix(dir+"/", prefix)
+		if dir == prefix {
+			return true
+		}
+		return below && strings.HasPrefix(dir+"/", prefix)
 	})
 }

@@ -107,8 +107,12 @@ func readTestFiles(dir string) (map[string]declarations, error) {
 			text := source[files.Position(start).Offset:files.Position(decl.End()).Offset]
 			start = decl.End()
 			for _, name := range namesOf(decl) {
-				source := tokens(text, strings.HasPrefix(name, "Example"))
-				d[name] = append(d[name], &declaration{source, word.FindAllString(source, -1), readsFiles.MatchString(source)})
+				normalized := tokens(text, strings.HasPrefix(name, "Example"))
+				d[name] = append(d[name], &declaration{
+					source:     normalized,
+					mentions:   word.FindAllString(normalized, -1),
+					readsFiles: readsFiles.MatchString(normalized),
+				})
 			}
 		}
 	}

@@ -101,7 +101,8 @@ func run(ctx context.Context, o options) error {
 	// The releases' test helpers read these variables. QIAO_REQUIRE_ALL keeps a test from skipping when a server is
 	// missing.
 	env := []string{"QIAO_TEST_QIAO=" + qiao, "QIAO_TEST_QIAO_DEMO=" + qiao, "QIAO_REQUIRE_ALL=1", "QIAO_INTEGRATION=1"}
-	runner{o.jobs, o.compileOnly, env, report{os.Stdout, o.json}}.runAll(ctx, releases)
+	r := runner{jobs: o.jobs, compileOnly: o.compileOnly, env: env, report: report{w: os.Stdout, json: o.json}}
+	r.runAll(ctx, releases)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

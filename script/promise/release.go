@@ -73,10 +73,10 @@ func (r *release) checkOut(ctx context.Context, tree string, packages []string) 
 			return err
 		}
 		// A sample is a user's program, so all its tests see Qiao from outside.
-		blackBox := matchPackage(dir, "samples/...") ||
-			slices.Contains(offered, dir) && external ||
-			slices.ContainsFunc(expected.BlackBox, func(pattern string) bool { return matchTest(name, pattern) })
-		if blackBox {
+		inSample := matchPackage(dir, "samples/...")
+		usesPublicAPI := external && slices.Contains(offered, dir)
+		listedAsBlackBox := slices.ContainsFunc(expected.BlackBox, func(pattern string) bool { return matchTest(name, pattern) })
+		if inSample || usesPublicAPI || listedAsBlackBox {
 			r.add(tree, dir, tests)
 			continue
 		}
@@ -97,8 +97,12 @@ func (r *release) checkOut(ctx context.Context, tree string, packages []string) 
 
 // isSupportFile reports whether a release's file is the source of neither a test nor a sample.
 func isSupportFile(name string) bool {
-	sample := matchPackage(name, "samples/...") && path.Ext(name) == ".go"
-	return strings.Contains(name, "/testdata/") || !sample && !strings.HasSuffix(name, "_test.go")
+	if strings.Contains(name, "/testdata/") {
+		return true
+	}
+	isSample := matchPackage(name, "samples/...") && path.Ext(name) == ".go"
+	isTest := strings.HasSuffix(name, "_test.go")
+	return !isSample && !isTest
 }
 
 // findSuite returns the suite of the package in dir, or nil if there is none.
@@ -150,7 +154,8 @@ var testFunction = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
 // declaredTests returns the functions of a file that go test runs on this platform,
 // and reports whether the file belongs to an external test package.
 func declaredTests(name string) (tests []string, external bool, err error) {
-	if ok, err := build.Default.MatchFile(filepath.Split(name)); !ok || !strings.HasSuffix(name, "_test.go") {
+	matchesPlatform, err := build.Default.MatchFile(filepath.Split(name))
+	if !matchesPlatform || !strings.HasSuffix(name, "_test.go") {
 		return nil, false, err
 	}
 	file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
@@ -159,7 +164,10 @@ func declaredTests(name string) (tests []string, external bool, err error) {
 	}
 	for _, decl := range file.Decls {
 		f, ok := decl.(*ast.FuncDecl)
-		if ok && f.Recv == nil && f.Name.Name != "TestMain" && testFunction.MatchString(f.Name.Name) {
+		if !ok || f.Recv != nil {
+			continue
+		}
+		if f.Name.Name != "TestMain" && testFunction.MatchString(f.Name.Name) {
 			tests = append(tests, f.Name.Name)
 		}
 	}

@@ -5,7 +5,6 @@ package main
 import (
 	"bytes"
 	"encoding/json"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -19,7 +18,7 @@ type results struct {
 
 // parseResults parses the output of go test -json. exit is the error with which the command ended, or nil.
 func parseResults(events []byte, exit error) results {
-	r := results{map[string]string{}, map[string][]byte{}}
+	r := results{action: map[string]string{}, output: map[string][]byte{}}
 	for line := range bytes.Lines(events) {
 		var e struct{ Action, Test, Output string }
 		if json.Unmarshal(line, &e) != nil {
@@ -62,9 +61,13 @@ func (r results) failures(test string) (found []note) {
 	if r.action[test] == "" {
 		return []note{{test, "did not run"}}
 	}
-	failed := slices.DeleteFunc(slices.Collect(maps.Keys(r.action)), func(name string) bool {
-		return !r.failed(name) || !strings.HasPrefix(name+"/", test+"/")
-	})
+	var failed []string
+	for name := range r.action {
+		isTestOrSubtest := strings.HasPrefix(name+"/", test+"/")
+		if isTestOrSubtest && r.failed(name) {
+			failed = append(failed, name)
+		}
+	}
 	slices.Sort(failed)
 	for _, name := range failed {
 		text := string(r.output[name])
@@ -72,9 +75,10 @@ func (r results) failures(test string) (found []note) {
 		for _, message := range assertions {
 			found = append(found, note{name, strings.TrimSpace(message)})
 		}
+		hasFailedSubtest := slices.ContainsFunc(failed, func(other string) bool { return strings.HasPrefix(other, name+"/") })
 		switch {
-		case slices.ContainsFunc(failed, func(other string) bool { return strings.HasPrefix(other, name+"/") }):
-			// It failed because a subtest did.
+		case hasFailedSubtest:
+			// The subtest reports the failure.
 		case r.action[name] == "run":
 			found = append(found, note{name, "did not finish\n" + text})
 		case len(assertions) == 0:

@@ -35,13 +35,15 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 	// Start the largest suites first, so that no long suite is left running alone at the end.
 	slices.SortStableFunc(suites, func(a, b *suite) int { return len(b.tests) - len(a.tests) })
 	log.Printf("checking %d packages, %d at a time", len(suites), r.jobs)
-	var printing sync.Mutex
-	done := 0
-	var group errgroup.Group
-	group.SetLimit(r.jobs)
+	// Move the suite that must run alone to the end.
 	if i := slices.IndexFunc(suites, func(s *suite) bool { return s.alone }); i >= 0 {
 		suites = slices.Concat(suites[:i], suites[i+1:], suites[i:i+1])
 	}
+
+	var printing sync.Mutex // also guards done
+	done := 0
+	var group errgroup.Group
+	group.SetLimit(r.jobs)
 	for _, s := range suites {
 		if s.alone {
 			_ = group.Wait()
@@ -88,7 +90,9 @@ func (r runner) run(ctx context.Context, s *suite) error {
 	}
 	s.check(func(tests []string) results {
 		only := "-run=^(" + strings.Join(tests, "|") + ")$"
-		return parseResults(goCommand(append([]string{"test", "-json", "-vet=off", "-count=1", "-timeout=30m", only}, s.args...)...))
+		args := append([]string{"test", "-json", "-vet=off", "-count=1", "-timeout=30m", only}, s.args...)
+		events, exitErr := goCommand(args...)
+		return parseResults(events, exitErr)
 	})
 	return nil
 }

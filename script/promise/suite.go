@@ -81,14 +81,22 @@ func (s *suite) check(goTest func(tests []string) results) {
 		}
 		for _, test := range retry {
 			s.record(second, test)
-			if first.action[test] != "" && len(s.unlisted(second, test)) == 0 {
+			ranFirstTime := first.action[test] != ""
+			if ranFirstTime && len(s.unlisted(second, test)) == 0 {
 				s.Flaky = append(s.Flaky, s.unlisted(first, test)...)
 			}
 		}
 	}
+	s.reportMissingDifferences()
+}
+
+// reportMissingDifferences records a problem for each test pattern of a listed difference that no failure has
+// matched.
+func (s *suite) reportMissingDifferences() {
 	for _, d := range s.differences {
 		for _, pattern := range d.Tests {
-			if !slices.ContainsFunc(s.Expected, func(n note) bool { return matchTest(n.Test, pattern) && n.Text == d.reason() }) {
+			occurred := slices.ContainsFunc(s.Expected, func(n note) bool { return matchTest(n.Test, pattern) && n.Text == d.reason() })
+			if !occurred {
 				s.Problems = append(s.Problems, note{pattern, "the listed difference did not occur: " + d.reason()})
 			}
 		}

@@ -37,8 +37,11 @@ func relocation(shared map[string]string) (*strings.Replacer, error) {
 		}
 		pairs = append(pairs, importPrefix+was+`"`, path.Base(was)+" "+importPrefix+now+`"`)
 	}
-	return strings.NewReplacer(append(pairs,
-		importPrefix+internal, importPrefix+releaseInternal, "../"+internal, "../"+releaseInternal)...), nil
+	pairs = append(pairs,
+		importPrefix+internal, importPrefix+releaseInternal,
+		"../"+internal, "../"+releaseInternal,
+	)
+	return strings.NewReplacer(pairs...), nil
 }
 
 // forwarderSource is the source of cmd/qiao in a combined tree. That program only runs the binary at currentBinaryPath.
@@ -79,11 +82,13 @@ func combine(ctx context.Context, commit, tree string, shared map[string]string)
 	if err != nil {
 		return nil, fmt.Errorf("read it from the history (a shallow clone needs git fetch --unshallow): %w", err)
 	}
-	for files := tar.NewReader(bytes.NewReader(archive)); ; {
+	files := tar.NewReader(bytes.NewReader(archive))
+	for {
 		file, err := files.Next()
 		if err == io.EOF {
 			return names, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 		name := file.Name
@@ -164,7 +169,8 @@ func applyPatch(ctx context.Context, tree, file string) error {
 	patch, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	cmd := command(ctx, tree, "git", "apply")

@@ -17,8 +17,11 @@ func (s source) chart(dir string) error {
 	root := filepath.Join(s.dir, "charts", "qiao")
 	var entries []entry
 	err := filepath.WalkDir(root, func(name string, found fs.DirEntry, err error) error {
-		if err != nil || found.IsDir() {
+		if err != nil {
 			return err
+		}
+		if found.IsDir() {
+			return nil
 		}
 		content, err := os.ReadFile(name) // follows symbolic links
 		if err != nil {

@@ -78,8 +78,8 @@ func output(ctx context.Context, dir, name string, args ...string) (string, erro
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
 	text, err := cmd.Output()
-	if ended := (*exec.ExitError)(nil); errors.As(err, &ended) {
-		err = fmt.Errorf("%s %s: %w\n%s%s", name, strings.Join(args, " "), err, text, ended.Stderr)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = fmt.Errorf("%s %s: %w\n%s%s", name, strings.Join(args, " "), err, text, exit.Stderr)
 	}
 	return strings.TrimSpace(string(text)), err
 }

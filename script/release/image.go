@@ -69,15 +69,21 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 		}
 		usr = append(usr, entry{"usr/bin/" + filepath.Base(program), 0o755, content})
 	}
+	base := []entry{
+		{"etc/", 0o755, nil},
+		{"etc/passwd", 0o644, []byte("qiao:x:65532:65532::/var/lib/qiao:/sbin/nologin\n")},
+		{"etc/group", 0o644, []byte("qiao:x:65532:\n")},
+		{"etc/ssl/", 0o755, nil},
+		{"etc/ssl/certs/", 0o755, nil},
+		{"etc/ssl/certs/ca-certificates.crt", 0o644, authorities()},
+		{"tmp/", 0o1777, nil},
+		{"var/", 0o755, nil},
+		{"var/lib/", 0o755, nil},
+		{"var/lib/qiao/", 0o700, nil},
+	}
+
 	var layers []v1.Layer
-	for _, entries := range [][]entry{
-		{
-			{"etc/", 0o755, nil}, {"etc/passwd", 0o644, []byte("qiao:x:65532:65532::/var/lib/qiao:/sbin/nologin\n")}, {"etc/group", 0o644, []byte("qiao:x:65532:\n")},
-			{"etc/ssl/", 0o755, nil}, {"etc/ssl/certs/", 0o755, nil}, {"etc/ssl/certs/ca-certificates.crt", 0o644, authorities()},
-			{"tmp/", 0o1777, nil}, {"var/", 0o755, nil}, {"var/lib/", 0o755, nil}, {"var/lib/qiao/", 0o700, nil},
-		},
-		usr,
-	} {
+	for _, entries := range [][]entry{base, usr} {
 		var b bytes.Buffer
 		if err := tarTo(&b, entries, s.time); err != nil {
 			return nil, err
@@ -89,7 +95,9 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 		}
 		layers = append(layers, layer)
 	}
-	image, err := mutate.AppendLayers(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON), layers...)
+
+	emptyImage := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
+	image, err := mutate.AppendLayers(emptyImage, layers...)
 	if err != nil {
 		return nil, err
 	}
@@ -152,8 +160,11 @@ func tarTo(w io.Writer, entries []entry, when time.Time) error {
 func (s source) tarDirectory(dir, file string) error {
 	var entries []entry
 	err := filepath.WalkDir(dir, func(name string, found fs.DirEntry, err error) error {
-		if err != nil || found.IsDir() {
+		if err != nil {
 			return err
+		}
+		if found.IsDir() {
+			return nil
 		}
 		content, err := os.ReadFile(name)
 		if err != nil {

@@ -96,7 +96,8 @@ func tag(ctx context.Context, root, version string) error {
 	if err != nil {
 		return err
 	}
-	if tags, err := output(ctx, root, "git", "tag", "--list", version, "*/"+version); err != nil || tags != "" {
+	existingTags, err := output(ctx, root, "git", "tag", "--list", version, "*/"+version)
+	if err != nil || existingTags != "" {
 		return errors.Join(err, fmt.Errorf("%s is tagged already; a version that somebody may have fetched cannot change: choose the next one", version))
 	}
 	changed, err := nameVersion(root, modules, version)

@@ -3,7 +3,6 @@ package tidy
 import (
 	"go/ast"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -19,10 +18,13 @@ func (t *tally) checkDialects(file sourceFile) {
 		return
 	}
 	ast.Inspect(file.ast, func(n ast.Node) bool {
-		if e, ok := n.(*ast.SelectorExpr); ok && slices.Contains([]string{"MySQL", "PostgreSQL", "SQLite"}, e.Sel.Name) {
-			if pkg, ok := e.X.(*ast.Ident); ok && pkg.Name == "schema" {
-				t.add(file.name, t.line(n.Pos()), "dialects", "it names a database: ask dialect.Dialect for the behaviour instead")
-			}
+		e, ok := n.(*ast.SelectorExpr)
+		if !ok {
+			return true
+		}
+		namesDatabase := isSelector(e, "schema", "MySQL") || isSelector(e, "schema", "PostgreSQL") || isSelector(e, "schema", "SQLite")
+		if namesDatabase {
+			t.add(file.name, t.line(n.Pos()), "dialects", "it names a database: ask dialect.Dialect for the behaviour instead")
 		}
 		return true
 	})

@@ -87,9 +87,12 @@ func (t *tally) checkFunction(file sourceFile, fn *ast.FuncDecl) {
 
 // checkFields reports struct fields that store a context.Context, except in tests.
 func (t *tally) checkFields(file sourceFile, s *ast.StructType) {
+	if file.test {
+		return
+	}
 	for _, field := range s.Fields.List {
-		if isSelector(field.Type, "context", "Context") && len(field.Names) > 0 && !file.test {
-			// a struct that embeds a context is itself a context
+		embedded := len(field.Names) == 0 // a struct that embeds a context is itself a context
+		if isSelector(field.Type, "context", "Context") && !embedded {
 			t.add(file.name, t.line(field.Pos()), "context", "a context is an argument, never stored")
 		}
 	}
@@ -98,8 +101,9 @@ func (t *tally) checkFields(file sourceFile, s *ast.StructType) {
 // checkSelector reports time.Sleep in library code, and t.Skip in tests.
 func (t *tally) checkSelector(file sourceFile, n *ast.SelectorExpr) {
 	line := t.line(n.Pos())
+	isLibraryCode := !file.test && !strings.HasPrefix(file.name, "cmd/")
 	switch {
-	case isSelector(n, "time", "Sleep") && !file.test && !strings.HasPrefix(file.name, "cmd/"):
+	case isLibraryCode && isSelector(n, "time", "Sleep"):
 		t.add(file.name, line, "sleep", "time.Sleep cannot be cancelled: wait on a timer and the context")
 	case file.test && isSkip(n):
 		t.add(file.name, line, "skip", "a test runs or fails; what a machine may lack is for internal/testing/testenv to judge")

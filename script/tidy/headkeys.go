@@ -13,12 +13,18 @@ func (t *tally) headKeys() map[string]bool {
 	}
 	for _, file := range t.packages["protocol"].files {
 		for n := range ast.Preorder(file.ast) {
-			if spec, ok := n.(*ast.ValueSpec); ok && strings.HasPrefix(spec.Names[0].Name, "Head") && len(spec.Values) == 1 {
-				keys[spec.Names[0].Name] = true
-				if value, ok := spec.Values[0].(*ast.BasicLit); ok && value.Value != `"qiao"` {
-					// "qiao" also occurs with other meanings
-					keys[value.Value] = true
-				}
+			spec, ok := n.(*ast.ValueSpec)
+			if !ok || len(spec.Values) != 1 {
+				continue
+			}
+			name := spec.Names[0].Name
+			if !strings.HasPrefix(name, "Head") {
+				continue
+			}
+			keys[name] = true
+			// Leave out the value "qiao", because that string also occurs with other meanings.
+			if value, ok := spec.Values[0].(*ast.BasicLit); ok && value.Value != `"qiao"` {
+				keys[value.Value] = true
 			}
 		}
 	}

@@ -45,7 +45,8 @@ func (t *tally) checkPackages() {
 	headKeys := t.headKeys()
 	for _, dir := range slices.Sorted(maps.Keys(t.packages)) {
 		p := t.packages[dir]
-		if !slices.ContainsFunc(p.files, func(f sourceFile) bool { return !f.test && !ast.IsGenerated(f.ast) }) {
+		hasHandwrittenCode := slices.ContainsFunc(p.files, func(f sourceFile) bool { return !f.test && !ast.IsGenerated(f.ast) })
+		if !hasHandwrittenCode {
 			continue // the package has only generated code or tests
 		}
 		t.checkDoc(dir, p)

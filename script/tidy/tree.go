@@ -28,6 +28,11 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s:%d: %s: %s", f.File, f.Line, f.Rule, f.Text)
 }
 
+// sortKey returns a string that orders findings by file, line and rule.
+func (f Finding) sortKey() string {
+	return fmt.Sprintf("%s:%06d:%s", f.File, f.Line, f.Rule)
+}
+
 // Check applies all rules to the tree, and returns the violations sorted by file and line. module is the tree's module
 // path, and rows is the table of packages. Check returns an error if a file cannot be read or parsed.
 func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
@@ -39,7 +44,7 @@ func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
 	t.setPackages(rows)
 	t.checkPackages()
 	slices.SortFunc(t.findings, func(a, b Finding) int {
-		return strings.Compare(fmt.Sprintf("%s:%06d:%s", a.File, a.Line, a.Rule), fmt.Sprintf("%s:%06d:%s", b.File, b.Line, b.Rule))
+		return strings.Compare(a.sortKey(), b.sortKey())
 	})
 	return t.findings, nil
 }

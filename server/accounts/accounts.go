@@ -70,7 +70,8 @@ func New(cfg Config) *Accounts {
 	if cfg.HashMemory == 0 {
 		cfg.HashMemory = hashMemory
 	}
-	return &Accounts{cfg: cfg, hashing: hasher{make(chan struct{}, 2), cfg.HashMemory}}
+	const maxConcurrentHashes = 2
+	return &Accounts{cfg: cfg, hashing: hasher{places: make(chan struct{}, maxConcurrentHashes), memory: cfg.HashMemory}}
 }
 
 // view is an immutable snapshot of the accounts, sessions and tokens in the store.
@@ -89,8 +90,10 @@ const (
 	// maxSnapshotAge is the maximum age of a cached snapshot. A session that is revoked on another server stays valid
 	// here for up to this long.
 	fresh = time.Second
-	// lag is how long a follower may take to see another server's write. lagStep is the delay between retries.
-	lag, lagStep = 500 * time.Millisecond, 20 * time.Millisecond
+	// maxFollowerLag is how long a follower may take to see another server's write.
+	lag = 500 * time.Millisecond
+	// retryDelay is the delay between retries of a read or a write.
+	lagStep = 20 * time.Millisecond
 	// writeTimeout limits how long a write is retried, either after conflicts with concurrent changes or while the
 	// cluster has no leader.
 	patience = 5 * time.Second
@@ -161,7 +164,8 @@ func readAll[T any](ctx context.Context, store Store, kind string, texts map[str
 		if err := json.Unmarshal([]byte(n.Value), &v); err != nil {
 			return nil, fmt.Errorf("read a %s in the store: %w", kind, err)
 		}
-		all[n.Key], texts[n.Key] = v, n.Value
+		all[n.Key] = v
+		texts[n.Key] = n.Value
 	}
 	return all, nil
 }
@@ -202,12 +206,14 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(us
 			return err
 		}
 		next, err := change(v.people)
-		if err == nil {
-			err = a.flushAudit(ctx, v.people)
-		}
 		if err != nil {
 			return err
 		}
+		// The new document replaces the previous change's audit record, so that record must be in the audit log first.
+		if err := a.flushAudit(ctx, v.people); err != nil {
+			return err
+		}
+
 		r.Before = string(v.people.Accounts[r.Account].Role)
 		r.After = string(next.Accounts[r.Account].Role)
 		next.Last = &r
@@ -261,7 +267,8 @@ func (a *Accounts) List(ctx context.Context) ([]operator.Account, error) {
 	}
 	open := make(map[string]int)
 	for _, s := range v.sessions {
-		if s.valid(v, a.cfg.Clock(), a.cfg.Idle) && s.Key != "" {
+		isLocal := s.Key != ""
+		if s.valid(v, a.cfg.Clock(), a.cfg.Idle) && isLocal {
 			open[s.Name]++
 		}
 	}
@@ -301,7 +308,8 @@ func (a *Accounts) newAccount(ctx context.Context, n operator.NewAccount) (made 
 	if err := checkRole(n.Role); err != nil {
 		return made, err
 	}
-	made.Role, made.Key = n.Role, newSecret()[:keyLength]
+	made.Role = n.Role
+	made.Key = newSecret()[:keyLength]
 	made.Password, err = a.hashing.hash(ctx, n.Password)
 	return made, err
 }

@@ -25,17 +25,7 @@ type bootstrapToken struct {
 // new bootstrap token to the file Config.FirstToken. Otherwise it removes that file. While the store is unavailable,
 // Begin retries until ctx is done.
 func (a *Accounts) Begin(ctx context.Context) error {
-	v, err := a.latest(ctx)
-	if err == nil {
-		err = a.flushAudit(ctx, v.people)
-	}
-	if why := (*operator.Error)(nil); errors.As(err, &why) && why.Code == operator.CodeUnavailable {
-		select {
-		case <-time.After(lag):
-			return a.Begin(ctx)
-		case <-ctx.Done():
-		}
-	}
+	v, err := a.awaitStore(ctx)
 	if err != nil {
 		return err
 	}
@@ -58,6 +48,34 @@ func (a *Accounts) Begin(ctx context.Context) error {
 	return nil
 }
 
+// awaitStore calls reloadAndFlushAudit. While the store is unavailable, it retries until ctx is done.
+func (a *Accounts) awaitStore(ctx context.Context) (*view, error) {
+	for {
+		v, err := a.reloadAndFlushAudit(ctx)
+		apiErr, ok := errors.AsType[*operator.Error](err)
+		if !ok || apiErr.Code != operator.CodeUnavailable {
+			return v, err
+		}
+		select {
+		case <-time.After(lag):
+		case <-ctx.Done():
+			return nil, err
+		}
+	}
+}
+
+// reloadAndFlushAudit reads a new snapshot, and makes sure that the latest account change is in the audit log.
+func (a *Accounts) reloadAndFlushAudit(ctx context.Context) (*view, error) {
+	v, err := a.latest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.flushAudit(ctx, v.people); err != nil {
+		return nil, err
+	}
+	return v, nil
+}
+
 // writeSecret atomically replaces the file at path with a file that only the current user can read.
 func writeSecret(path, text string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -67,12 +85,11 @@ func writeSecret(path, text string) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString(text + "\n")
-	err = errors.Join(err, f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), path)
+	_, writeErr := f.WriteString(text + "\n")
+	if err := errors.Join(writeErr, f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
 	}
-	if err != nil {
+	if err := os.Rename(f.Name(), path); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	return nil

@@ -1,7 +1,6 @@
 package accounts
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"sync"
@@ -12,10 +11,11 @@ import (
 )
 
 const (
-	// A client address may fail freeFailures times for one account, or freeOfAddress times in total, before it has to
-	// wait. The wait starts at one second and doubles with each further failure, up to longestWait.
-	freeFailures, freeOfAddress = 5, 20
-	longestWait                 = 5 * time.Minute
+	// A client address may fail freeFailuresPerAccount times for one account, or freeFailuresPerAddress times in total,
+	// before it has to wait. The wait starts at one second and doubles with each further failure, up to maxLoginDelay.
+	freeFailures  = 5
+	freeOfAddress = 20
+	longestWait   = 5 * time.Minute
 	// failureTTL is the time after the last failure at which a failure count is reset.
 	forgotten = 30 * time.Minute
 	// maxGuessers limits the number of counters that the limiter keeps in memory.
@@ -80,28 +80,36 @@ func (g *loginLimiter) begin(now time.Time, name, from string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	network := networkOf(from)
+	// The attempt counts for two keys, each with its number of free failures. If name is empty, the keys are the same,
+	// and the address's limit applies.
 	both := map[loginKey]int{{network, name}: freeFailures, {network, ""}: freeOfAddress}
 	for of, free := range both {
 		t := g.tries[of]
-		if t != nil && now.Sub(t.last) > forgotten {
+		if t == nil {
+			continue
+		}
+		elapsed := now.Sub(t.last)
+		if elapsed > forgotten {
 			delete(g.tries, of)
 			continue
 		}
-		if left := t.wait(free) - now.Sub(cmp.Or(t, &tries{}).last); left > 0 {
+		if left := t.wait(free) - elapsed; left > 0 {
 			return &operator.Error{
 				Code: operator.CodeTooMany, Message: "too many logins from this address have failed",
 				Remedy: fmt.Sprintf("try again in %v", max(left.Round(time.Second), time.Second)),
 			}
 		}
 	}
+
 	g.evict(now)
-	for of := range both {
-		if g.tries[of] == nil {
-			g.tries[of] = &tries{}
+	for key := range both {
+		if g.tries[key] == nil {
+			g.tries[key] = &tries{}
 		}
-		t := g.tries[of]
+		t := g.tries[key]
 		t.failures++
-		t.last, t.before = now, t.last
+		t.before = t.last
+		t.last = now
 	}
 	return nil
 }

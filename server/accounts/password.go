@@ -18,11 +18,14 @@ import (
 // Passwords are hashed with argon2id, using 19 MiB of memory, two passes and one thread. This is the minimum that OWASP
 // recommends.
 const (
-	hashMemory, hashPasses, hashThreads = 19 << 10, 2, 1
-	hashBytes                           = 32
-	saltBytes                           = 16
+	hashMemory  = 19 << 10 // KiB
+	hashPasses  = 2
+	hashThreads = 1
+	hashBytes   = 32
+	saltBytes   = 16
 
-	minPassword, maxPassword = 12, 256
+	minPassword = 12
+	maxPassword = 256
 )
 
 // hasher computes password hashes. It limits how many are computed concurrently, so that logins cannot take the memory
@@ -47,7 +50,8 @@ func (h hasher) do(ctx context.Context, password string, salt []byte, memory, pa
 // hash validates a new password, and returns its salted hash in the stored format.
 func (h hasher) hash(ctx context.Context, password string) (string, error) {
 	known, err := precis.OpaqueString.String(password)
-	switch n := utf8.RuneCountInString(password); {
+	n := utf8.RuneCountInString(password)
+	switch {
 	case err != nil && n > 0:
 		return "", bad("use letters, digits, spaces and signs", "the password has characters that cannot be typed everywhere")
 	case n < minPassword || len(password) > maxPassword:
@@ -75,25 +79,58 @@ func (h hasher) dummyHash() string { return h.text(strings.Repeat("A", 22), stri
 
 // matches reports whether password matches a stored hash.
 func (h hasher) matches(ctx context.Context, hash, password string) (bool, error) {
-	var version, memory, passes uint32
-	var threads uint8
-	parts := strings.Split(hash, "$")
-	if len(parts) != 6 || parts[1] != "argon2id" {
-		return false, fmt.Errorf("a password in the store has an unknown form")
-	}
-	_, err := fmt.Sscanf(parts[2]+" "+parts[3], "v=%d m=%d,t=%d,p=%d", &version, &memory, &passes, &threads)
-	salt, err1 := base64.RawStdEncoding.DecodeString(parts[4])
-	want, err2 := base64.RawStdEncoding.DecodeString(parts[5])
-	const most = 1 << 20 // KiB
-	if err != nil || err1 != nil || err2 != nil || version != argon2.Version || threads != hashThreads || passes < 1 || passes > 100 || memory > most || len(want) == 0 {
+	stored, ok := parseStoredHash(hash)
+	if !ok {
 		return false, fmt.Errorf("a password in the store has an unknown form")
 	}
 	known, err := precis.OpaqueString.String(password)
 	if err != nil || len(password) > maxPassword {
 		known = "" // matches no account, since passwords cannot be empty
 	}
-	got, err := h.do(ctx, known, salt, memory, passes, len(want))
-	return err == nil && subtle.ConstantTimeCompare(got, want) == 1, err
+	got, err := h.do(ctx, known, stored.salt, stored.memory, stored.passes, len(stored.sum))
+	if err != nil {
+		return false, err
+	}
+	return subtle.ConstantTimeCompare(got, stored.sum) == 1, nil
+}
+
+// storedHash is a parsed password hash, with the cost parameters with which it was computed.
+type storedHash struct {
+	memory    uint32 // KiB
+	passes    uint32
+	salt, sum []byte
+}
+
+// parseStoredHash parses a hash such as "$argon2id$v=19$m=19456,t=2,p=1$SALT$SUM". It returns false if the hash is
+// malformed, or if its parameters are unsupported or too costly.
+func parseStoredHash(hash string) (storedHash, bool) {
+	const (
+		maxMemory = 1 << 20 // KiB
+		maxPasses = 100
+	)
+	parts := strings.Split(hash, "$")
+	if len(parts) != 6 || parts[1] != "argon2id" {
+		return storedHash{}, false
+	}
+
+	var version, memory, passes uint32
+	var threads uint8
+	if _, err := fmt.Sscanf(parts[2]+" "+parts[3], "v=%d m=%d,t=%d,p=%d", &version, &memory, &passes, &threads); err != nil {
+		return storedHash{}, false
+	}
+	if version != argon2.Version || threads != hashThreads {
+		return storedHash{}, false
+	}
+	if passes < 1 || passes > maxPasses || memory > maxMemory {
+		return storedHash{}, false
+	}
+
+	salt, saltErr := base64.RawStdEncoding.DecodeString(parts[4])
+	sum, sumErr := base64.RawStdEncoding.DecodeString(parts[5])
+	if saltErr != nil || sumErr != nil || len(sum) == 0 {
+		return storedHash{}, false
+	}
+	return storedHash{memory: memory, passes: passes, salt: salt, sum: sum}, true
 }
 
 // newSecret returns a cryptographically random string.

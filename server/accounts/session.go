@@ -138,7 +138,8 @@ func (a *Accounts) open(ctx context.Context, s session) (secret string, err erro
 		}
 	}
 	secret = newSecret()
-	s.Used, s.Ends = now.Unix(), now.Add(a.cfg.Longest).Unix()
+	s.Used = now.Unix()
+	s.Ends = now.Add(a.cfg.Longest).Unix()
 	if err := a.swap(ctx, storage.NoteSession, digest(secret), "", s); err != nil {
 		return "", unavailable(err)
 	}
@@ -151,7 +152,8 @@ func (a *Accounts) open(ctx context.Context, s session) (secret string, err erro
 func overdue(v *view, next *session, now time.Time, idle time.Duration) (gone []string) {
 	var own []string
 	for _, key := range sorted(v.sessions) {
-		switch s := v.sessions[key]; {
+		s := v.sessions[key]
+		switch {
 		case !s.valid(v, now, idle):
 			gone = append(gone, key)
 		case s.Name == next.Name && s.Key == next.Key:
@@ -159,7 +161,8 @@ func overdue(v *view, next *session, now time.Time, idle time.Duration) (gone []
 		}
 	}
 	slices.SortStableFunc(own, func(a, b string) int { return cmp.Compare(v.sessions[a].Used, v.sessions[b].Used) })
-	return append(gone, own[:max(0, len(own)-maxSessions+1)]...)
+	excess := max(0, len(own)+1-maxSessions) // the 1 stands for next
+	return append(gone, own[:excess]...)
 }
 
 // end deletes a session or token if it is unchanged since the snapshot v. It is not an error if it has been deleted or
@@ -175,16 +178,25 @@ func (a *Accounts) end(ctx context.Context, v *view, kind, key string) error {
 // and postpones the session's idle timeout.
 func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Person, error) {
 	key := digest(secret)
-	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.sessions[key]; return there })
+	v, err := a.viewWith(ctx, func(v *view) bool {
+		_, found := v.sessions[key]
+		return found
+	})
 	if err != nil {
 		return Person{}, err
 	}
-	s, there := v.sessions[key]
+	s, found := v.sessions[key]
 	now := a.cfg.Clock()
-	if !there || !s.valid(v, now, a.cfg.Idle) || s.Key == "" && !a.cfg.SignOn {
+	if !found || !s.valid(v, now, a.cfg.Idle) {
 		return Person{}, errEnded
 	}
-	if active && now.Unix()-s.Used > int64(a.cfg.Idle.Seconds())/10 {
+	if isExternal := s.Key == ""; isExternal && !a.cfg.SignOn {
+		return Person{}, errEnded
+	}
+
+	// Store the activity only after a tenth of the idle timeout has passed, so that most requests need no write.
+	renewAfterSeconds := int64(a.cfg.Idle.Seconds()) / 10
+	if active && now.Unix()-s.Used > renewAfterSeconds {
 		s.Used = now.Unix()
 		a.renew(ctx, v, key, s)
 	}
@@ -207,16 +219,32 @@ func (a *Accounts) renew(ctx context.Context, v *view, key string, s session) {
 func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, error) {
 	began := a.cfg.Clock()
 	v, err := a.recent(ctx)
-	if err == nil && !has(v) {
-		v, err = a.viewAfter(ctx, began)
+	if err != nil {
+		return nil, err
 	}
-	for end := time.Now().Add(lag); err == nil && !has(v) && a.cfg.Lags && time.Now().Before(end); {
+	if has(v) {
+		return v, nil
+	}
+
+	v, err = a.viewAfter(ctx, began)
+	if err != nil {
+		return nil, err
+	}
+	if !a.cfg.Lags {
+		return v, nil
+	}
+
+	deadline := time.Now().Add(lag)
+	for !has(v) && time.Now().Before(deadline) {
 		if sleep.For(ctx, lagStep) != nil {
 			return nil, ctx.Err()
 		}
 		v, err = a.latest(ctx)
+		if err != nil {
+			return nil, err
+		}
 	}
-	return v, err
+	return v, nil
 }
 
 // Logout ends the session with the given secret.
@@ -229,8 +257,11 @@ func (a *Accounts) Logout(ctx context.Context, secret string) error {
 func (a *Accounts) revoke(ctx context.Context, kind, key string) error {
 	for {
 		v, err := a.latest(ctx)
-		if err != nil || v.texts[key] == "" {
+		if err != nil {
 			return err
+		}
+		if v.texts[key] == "" {
+			return nil // the note is gone
 		}
 		if err := a.end(ctx, v, kind, key); err != nil {
 			return err

@@ -30,9 +30,12 @@ const (
 	// idLength is the number of leading characters of the digest that form a token's public id.
 	idLength = 12
 
-	usualDays, maxDays = 90, 366
-	maxTokens          = 50 // per user
-	maxAbout           = 200
+	// The default and the maximum lifetime of a token.
+	usualDays = 90
+	maxDays   = 366
+
+	maxTokens = 50  // per user
+	maxAbout  = 200 // limits the description in token.About
 )
 
 // valid reports whether the token's owner still exists with the same password, and the token has not expired.
@@ -49,12 +52,18 @@ func (t token) public(key string) operator.Token {
 // Token returns the user who owns the access token with the given secret.
 func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 	key := digest(secret)
-	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.tokens[key]; return there })
+	v, err := a.viewWith(ctx, func(v *view) bool {
+		_, found := v.tokens[key]
+		return found
+	})
 	if err != nil {
 		return Person{}, err
 	}
-	t, there := v.tokens[key]
-	if !there || !t.valid(v, a.cfg.Clock()) || t.Key == "" && !a.cfg.SignOn {
+	t, found := v.tokens[key]
+	if !found || !t.valid(v, a.cfg.Clock()) {
+		return Person{}, errToken
+	}
+	if isExternal := t.Key == ""; isExternal && !a.cfg.SignOn {
 		return Person{}, errToken
 	}
 	p, _ := v.person(t.Name, t.Key, t.Role)
@@ -130,8 +139,18 @@ func (a *Accounts) Tokens(ctx context.Context, p Person) ([]operator.Token, erro
 
 // mayRemove reports whether p may remove the token t. Tokens describes the rule.
 func (v *view) mayRemove(p Person, t token) bool {
-	of, _ := v.person(t.Name, t.Key, t.Role)
-	return p.Role == operator.Administer || p.Name == t.Name && p.key == t.Key && (!p.Token || p.Role.Includes(of.Role))
+	if p.Role == operator.Administer {
+		return true
+	}
+	if p.Name != t.Name || p.key != t.Key {
+		return false // the token belongs to another user
+	}
+	if !p.Token {
+		return true
+	}
+	// A user who has authenticated with a token may not remove a token with a higher role.
+	holder, _ := v.person(t.Name, t.Key, t.Role)
+	return p.Role.Includes(holder.Role)
 }
 
 // EndToken revokes the access token with the given secret. An unknown secret is not an error.
@@ -152,7 +171,8 @@ func (a *Accounts) endToken(ctx context.Context, by By, key string, t token) err
 	if err := a.recordToken(ctx, by, operator.RemoveToken, t, key[:idLength]); err != nil {
 		return err
 	}
-	return a.logChange(a.revoke(ctx, storage.NoteToken, key), "an access token was removed", "account", t.Name, "token", key[:idLength], "by", by.Name)
+	err := a.revoke(ctx, storage.NoteToken, key)
+	return a.logChange(err, "an access token was removed", "account", t.Name, "token", key[:idLength], "by", by.Name)
 }
 
 // RemoveToken revokes the access token with the given public id, if p may remove it. from is the client's address, for

@@ -45,10 +45,10 @@ const peopleKey = "people"
 
 // decodeDocument decodes the accounts document. An empty value gives a document without accounts.
 func readPeople(value string) (p users, err error) {
-	if value != "" {
-		err = json.Unmarshal([]byte(value), &p)
+	if value == "" {
+		return p, nil
 	}
-	if err != nil {
+	if err := json.Unmarshal([]byte(value), &p); err != nil {
 		return p, fmt.Errorf("read the accounts in the store: %w", err)
 	}
 	return p, nil
@@ -83,7 +83,8 @@ func (p users) with(name string, a *account) users {
 	if p.Accounts == nil {
 		p.Accounts = make(map[string]account)
 	}
-	if delete(p.Accounts, name); a != nil {
+	delete(p.Accounts, name)
+	if a != nil {
 		p.Accounts[name] = *a
 	}
 	p.Revision++
@@ -126,7 +127,8 @@ func (p users) change(name string, seen uint64, role operator.Role, password, ke
 	}
 	a.Revision++
 	a.Role = cmp.Or(role, a.Role)
-	a.Password, a.Key = cmp.Or(password, a.Password), cmp.Or(key, a.Key)
+	a.Password = cmp.Or(password, a.Password)
+	a.Key = cmp.Or(key, a.Key)
 	return p.with(name, &a).requireAdmin()
 }
 

@@ -2,7 +2,6 @@ package advice
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -33,7 +32,7 @@ type adviser struct {
 // whether a client is connected that could receive a branch's phase-two request. report is the service's own account of
 // its work, as returned by Coordinator.Examine.
 func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report ext.Report) Advice {
-	a := adviser{Advice{Actions: []operator.Offer{}}, s, now, connected, report}
+	a := adviser{Advice: Advice{Actions: []operator.Offer{}}, s: s, now: now, connected: connected, report: report}
 	b := txn.Blocking(s)
 	for _, kind := range []operator.Kind{operator.Retry, operator.Resume, operator.Stop, operator.Rollback} {
 		if possible(s, now, txn.Operate{Ask: asks[kind]}) && !a.futile(kind, b) {
@@ -42,7 +41,9 @@ func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, r
 			})
 		}
 	}
-	if b != nil && s.Global.Status != protocol.StatusBegin && report.Awaits == "" {
+	decided := s.Global.Status != protocol.StatusBegin
+	sagaIsWaiting := report.Awaits != "" // for a signal or a timer
+	if b != nil && decided && !sagaIsWaiting {
 		a.manual(b)
 	}
 	return a.Advice
@@ -51,13 +52,21 @@ func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, r
 // futile reports whether an action would achieve nothing at the service, although the coordinator would accept it. b is
 // the branch that blocks the transaction, or nil.
 func (a *adviser) futile(kind operator.Kind, b *storage.Branch) bool {
-	switch {
-	case kind == operator.Rollback:
+	switch kind {
+	case operator.Rollback:
 		return a.report.NoUndo
-	case kind == operator.Stop:
+	case operator.Stop:
 		return false
-	case txn.Commits(a.s) && (a.report.NoForward || a.report.Awaits != "" && !txn.Parked(a.s)):
-		return true
+	}
+
+	// The remaining actions are Retry and Resume.
+	if txn.Commits(a.s) {
+		if a.report.NoForward {
+			return true // the saga engine would refuse to continue
+		}
+		if a.report.Awaits != "" && !txn.Parked(a.s) {
+			return true // the saga is waiting for a signal or a timer
+		}
 	}
 	// A retry is pointless for a disconnected service, which gets its request as soon as it connects.
 	return b != nil && !txn.Parked(a.s) && !a.connected(b)
@@ -66,10 +75,15 @@ func (a *adviser) futile(kind operator.Kind, b *storage.Branch) bool {
 // possible reports whether the transaction's state machine would accept e. It runs one step and discards the result.
 func possible(s *storage.State, now int64, e txn.Operate) bool {
 	_, effects, err := txn.Machine{}.WithDefaults().Step(*s, now, e)
-	return err == nil && !slices.ContainsFunc(effects, func(e txn.Effect) bool {
-		r, ok := e.(txn.Reply)
-		return ok && r.Refused != nil
-	})
+	if err != nil {
+		return false
+	}
+	for _, effect := range effects {
+		if reply, ok := effect.(txn.Reply); ok && reply.Refused != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // consequence describes the effect of an action, for display to the operator.
@@ -98,11 +112,14 @@ func consequence(s *storage.State, kind operator.Kind) string {
 func beforeRetry(s *storage.State) string {
 	for _, p := range txn.Problems(s) {
 		b := s.Branch(p.Branch)
+		if b == nil || p.Status == protocol.BranchUnknown || b.Type == protocol.TypeSaga {
+			continue
+		}
+		rollsBackAT := b.Type == protocol.TypeAT && !txn.Commits(s)
 		switch {
-		case b == nil || p.Status == protocol.BranchUnknown || b.Type == protocol.TypeSaga:
 		case b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation:
 			return " Remove the cause of their error first."
-		case p.Final() && txn.Parked(s) && b.Type == protocol.TypeAT && !txn.Commits(s):
+		case rollsBackAT && p.Final() && txn.Parked(s):
 			return " They fail again unless you remove the cause first: put rows that others have changed back to the values that the reason calls after. " +
 				"When the transaction has ended, make the others' change again, if it counts. " +
 				"A script of qiao tx sql does both: if you use one, change nothing by hand."

@@ -60,12 +60,13 @@ func (a *adviser) manualStep(saga *storage.Branch) {
 	if step.Nested {
 		nested = "The step is a nested saga: this applies to the call that fails in it, and to all its calls that would follow. "
 	}
+	wrongDirection := step.Undo == txn.Commits(a.s) // the step undoes although the saga commits, or the reverse
 	switch {
 	case !a.connected(saga):
 		a.Note = "Start the saga's application, and look again: only its log shows what is left to do. " + alreadyDone
 	case a.report.Error != "":
 		a.Note = cannotTell + alreadyDone + " Otherwise remove the cause, and let the retries go on.\n" + a.report.Error
-	case a.s.Branch(id) == nil || step.Undo == txn.Commits(a.s):
+	case a.s.Branch(id) == nil || wrongDirection:
 		a.Note = "The saga has no step that can be resolved by hand."
 	case step.Undo:
 		a.resolve(id, work, "First check that the step took effect: if it did not, only resolve it. "+
@@ -131,8 +132,10 @@ func (a *adviser) manualAction(b *storage.Branch) {
 // the service has to verify the repair.
 func (a *adviser) manualInDatabase(b *storage.Branch) {
 	const verifies = "XA RECOVER or pg_prepared_xacts lists it. The service checks that it is gone."
+	if !a.connected(b) {
+		return
+	}
 	switch {
-	case !a.connected(b):
 	case b.Type == protocol.TypeAT && a.hasProblem(b, foundUndone):
 		a.resolve(b.ID, nil, "This accepts the rows that are already as they were before, and rolls back the rest of the branch. "+
 			"If another writer's change has made them so by chance, that change is lost.")

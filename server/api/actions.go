@@ -19,11 +19,12 @@ func (s *Server) act(ctx context.Context, q *request) (any, error) {
 	if q.who.Name != "" {
 		action.Who = q.who.Name
 	}
-	waits, cancel := context.WithTimeout(ctx, actWait)
+	actionCtx, cancel := context.WithTimeout(ctx, actWait)
 	defer cancel()
-	if err := s.cfg.Coordinator.Operate(waits, q.xid, action, q.from); err != nil {
+	if err := s.cfg.Coordinator.Operate(actionCtx, q.xid, action, q.from); err != nil {
 		return nil, err
 	}
+
 	var answer any
 	var err error
 	if s.follows() {

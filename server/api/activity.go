@@ -37,8 +37,9 @@ func (s *Server) RecordActivity(ctx context.Context) {
 			backlog = s.backlog()
 		}
 		s.sampleActivity(backlog)
+		nextInterval := time.Now().Truncate(activityInterval).Add(activityInterval)
 		select {
-		case <-time.After(time.Until(time.Now().Truncate(activityInterval).Add(activityInterval))):
+		case <-time.After(time.Until(nextInterval)):
 		case <-ctx.Done():
 			return
 		}
@@ -123,7 +124,8 @@ func addInterval(list []operator.Interval, more operator.Interval) []operator.In
 // activity returns the counts for the last hour, summed over all nodes.
 func (s *Server) activity(ctx context.Context, q *request) (any, error) {
 	a := operator.Activity{Seconds: int(activityInterval / time.Second)}
-	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Activity, error) { return c.Activity(ctx) }) {
+	fetch := func(ctx context.Context, c *operator.Client) (operator.Activity, error) { return c.Activity(ctx) }
+	for _, p := range gather(ctx, s, q, fetch) {
 		if p.err != nil {
 			a.Missing = append(a.Missing, p.node)
 			continue

@@ -50,7 +50,8 @@ const maxArguments = 256 << 10
 // addArguments fills in the arguments of the branches in d, until their total size reaches maxArguments.
 func addArguments(state *storage.State, d *operator.Details) {
 	branches := slices.Collect(branchesOf(state))
-	for i, size := 0, 0; i < len(d.Parts) && size < maxArguments; i++ {
+	size := 0
+	for i := 0; i < len(d.Parts) && size < maxArguments; i++ {
 		d.Parts[i].Argument = advice.Argument(branches[i])
 		size += len(d.Parts[i].Argument)
 	}
@@ -66,7 +67,12 @@ func (s *Server) maySeeInputs(q *request) bool {
 
 // hideInputs removes the arguments of calls from d, and sets d.InputsHidden if there were any.
 func hideInputs(d *operator.Details) {
-	hide := func(text *string) { d.InputsHidden, *text = d.InputsHidden || *text != "", "" }
+	hide := func(text *string) {
+		if *text != "" {
+			d.InputsHidden = true
+		}
+		*text = ""
+	}
 	for i := range d.Parts {
 		hide(&d.Parts[i].Argument)
 	}

@@ -76,12 +76,15 @@ func (s *Server) readApplication(w http.ResponseWriter, h *http.Request, r *rout
 		return nil, err
 	}
 	q.caller = from
-	if _, _, err := xid.Parse(q.xid); q.xid != "" && (err != nil || !isVisibleASCII(q.xid)) {
-		return nil, bad("use the xid that the begin has returned", fmt.Sprintf("%.80q is not of the form host:port:number", q.xid))
+	if q.xid != "" {
+		if _, _, err := xid.Parse(q.xid); err != nil || !isVisibleASCII(q.xid) {
+			return nil, bad("use the xid that the begin has returned", fmt.Sprintf("%.80q is not of the form host:port:number", q.xid))
+		}
 	}
 	if !r.keyed {
 		return q, nil
 	}
+
 	keys := h.Header.Values(headerKey)
 	if len(keys) != 1 || keys[0] == "" || len(keys[0]) > maxKey {
 		return nil, bad("choose a new text for each request, such as a UUID, and the same when you repeat it",

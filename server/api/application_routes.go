@@ -81,10 +81,11 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	}
 
 	q.xid = m.(*protocol.GlobalBeginResult).XID
-	switch earlier, repeated := storage.ParseClaim(ext.ParseBegin(head).Idempotency); {
-	case !repeated:
+	earlier, repeated := storage.ParseClaim(ext.ParseBegin(head).Idempotency)
+	if !repeated {
 		return progressOf(q.xid, protocol.StatusBegin)
-	case earlier.Digest != record.Digest:
+	}
+	if earlier.Digest != record.Digest {
 		return nil, failed(operator.CodeRefused, "repeat that request unchanged, or use a new key",
 			"the idempotency key has begun "+q.xid+" with a different request")
 	}
@@ -127,11 +128,14 @@ func (s *Server) decide(ctx context.Context, q *request, want operator.Decision,
 	}
 	outcome, _ := ext.ParseOutcome(head)
 	p, err := progressOf(q.xid, outcome.Status)
-	if err == nil && p.Decision != want {
-		err = failed(operator.CodeConflict, "the decision is final",
+	if err != nil {
+		return p, err
+	}
+	if p.Decision != want {
+		return p, failed(operator.CodeConflict, "the decision is final",
 			fmt.Sprintf("the decision on %s is %s: it is %s", q.xid, p.Decision, p.Status))
 	}
-	return p, err
+	return p, nil
 }
 
 // awaitOutcome returns the transaction's progress once it has finished, or when the requested waiting time is over. It
@@ -140,11 +144,18 @@ func (s *Server) awaitOutcome(ctx context.Context, q *request) (any, error) {
 	until := time.Now().Add(min(q.period("wait"), maxOutcomeWait))
 	for attempt := 0; ; attempt++ {
 		p, err := s.progress(ctx, q)
-		left := time.Until(until)
-		if err != nil || p.Done || left <= 0 || s.cfg.Ready() != nil {
+		if err != nil {
 			return p, err
 		}
-		if sleep.For(ctx, min(left, backoff.Delay(attempt, 10*time.Millisecond, 500*time.Millisecond))) != nil {
+		left := time.Until(until)
+		if p.Done || left <= 0 {
+			return p, nil
+		}
+		if s.cfg.Ready() != nil { // this server is not ready, so it must not keep the caller waiting
+			return p, nil
+		}
+		delay := backoff.Delay(attempt, 10*time.Millisecond, 500*time.Millisecond)
+		if sleep.For(ctx, min(left, delay)) != nil {
 			return p, nil
 		}
 	}

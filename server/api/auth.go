@@ -52,13 +52,18 @@ func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator
 		return true
 	}
 	protected, err := s.cfg.Accounts.Protected(h.Context())
-	if err == nil && protected {
-		_, err = s.authorize(h, needs)
-	}
 	if err != nil {
 		s.fail(w, err)
+		return false
 	}
-	return err == nil
+	if !protected {
+		return true
+	}
+	if _, err := s.authorize(h, needs); err != nil {
+		s.fail(w, err)
+		return false
+	}
+	return true
 }
 
 // authorize identifies the caller and checks that the caller has requiredRole. All access decisions for operators go
@@ -116,7 +121,8 @@ func (s *Server) authenticate(h *http.Request) (who accounts.Person, err error) 
 	if err != nil || own.Value == "" {
 		return who, failed(operator.CodeLogin, "log in at the console, or with qiao login", "this server requires a login")
 	}
-	return s.cfg.Accounts.Session(h.Context(), own.Value, h.Method != http.MethodGet || h.Header.Get(headActive) != "")
+	countsAsActivity := h.Method != http.MethodGet || h.Header.Get(headActive) != ""
+	return s.cfg.Accounts.Session(h.Context(), own.Value, countsAsActivity)
 }
 
 // secure reports whether the browser connects over TLS, either to this server or to a proxy in front of it.
@@ -244,8 +250,8 @@ func (s *Server) removeToken(ctx context.Context, q *request) (any, error) {
 // SignOn logs users in through an OpenID Connect provider. Begin returns the provider's URL and the state of the login.
 // The browser must bring that state back for End. See package signon for the implementation.
 type SignOn interface {
-	Begin(ctx context.Context) (address, kept string, err error)
-	End(ctx context.Context, kept string, query url.Values) (name string, role operator.Role, err error)
+	Begin(ctx context.Context) (address, loginState string, err error)
+	End(ctx context.Context, loginState string, query url.Values) (name string, role operator.Role, err error)
 }
 
 // redirect is a handler result that sends the browser to the given URL.
@@ -300,10 +306,12 @@ func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
 		kept = own.Value
 	}
 	name, role, err := s.cfg.SignOn.End(ctx, kept, q.values)
-	var again interface{ Retry() (address, kept string) }
+	var again interface {
+		Retry() (address, loginState string)
+	}
 	if errors.As(err, &again) {
-		address, kept := again.Retry()
-		return s.toProvider(q, address, kept), nil
+		address, retryState := again.Retry()
+		return s.toProvider(q, address, retryState), nil
 	}
 	if err != nil {
 		return nil, err

@@ -30,9 +30,11 @@ func (r *route) readBody(w http.ResponseWriter, h *http.Request, into any) error
 		return &failure{http.StatusRequestEntityTooLarge, operator.Error{
 			Code: operator.CodeBadRequest, Message: fmt.Sprintf("the request's body has more than %d bytes", maxBody), Remedy: "shorten its texts",
 		}}
-	} else if err != nil {
+	}
+	if err != nil {
 		return bad("check its Content-Length, and send it again", "the request's body did not arrive in full")
 	}
+
 	_, parameters, _ := mime.ParseMediaType(h.Header.Get("Content-Type"))
 	body, err := toUTF8(data, parameters["charset"])
 	switch {
@@ -57,7 +59,9 @@ func (r *route) readBody(w http.ResponseWriter, h *http.Request, into any) error
 // declared by charset, which comes from the Content-Type header.
 func toUTF8(data []byte, charset string) ([]byte, error) {
 	detected, err := textfile.Decode(data)
-	if declared := codePage(charset); declared != nil && (err != nil || !mislabelled(data, detected, declared)) {
+	declared := codePage(charset)
+	useDeclared := declared != nil && (err != nil || !mislabelled(data, detected, declared))
+	if useDeclared {
 		if body, err := declared.NewDecoder().Bytes(data); err == nil && !bytes.ContainsRune(body, utf8.RuneError) {
 			return body, nil
 		}
@@ -137,7 +141,10 @@ func checkSyntax(body []byte) error {
 	if !errors.As(json.Unmarshal(body, new(json.RawMessage)), &syntax) {
 		return nil
 	}
-	switch err := json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage)); {
+
+	// A Decoder, unlike Unmarshal, has separate errors for an empty body and a truncated body.
+	err := json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage))
+	switch {
 	case errors.Is(err, io.EOF):
 		return errors.New("it is empty")
 	case errors.Is(err, io.ErrUnexpectedEOF):

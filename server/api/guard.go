@@ -22,7 +22,8 @@ func (s *Server) allow(r *http.Request, needs operator.Role) error {
 	if needs == anyone || needs == operator.Read {
 		return nil
 	}
-	if from, _ := netip.ParseAddrPort(r.RemoteAddr); loopback.Proxied(from.Addr(), s.cfg.DistrustLoopback) {
+	from, _ := netip.ParseAddrPort(r.RemoteAddr)
+	if loopback.Proxied(from.Addr(), s.cfg.DistrustLoopback) {
 		return failed(operator.CodeForbidden, "make accounts: qiao account first --help",
 			"actions need an account when they come through a sidecar, or when distrust-loopback is set")
 	}

@@ -64,7 +64,10 @@ func (s *Server) addBusinessKeys(ctx context.Context, all []operator.Hazards) {
 	for _, kind := range all {
 		for i := range kind.Examples {
 			e := &kind.Examples[i]
-			if _, _, err := xid.Parse(e.XID); err != nil || e.Key != "" {
+			if e.Key != "" {
+				continue
+			}
+			if _, _, err := xid.Parse(e.XID); err != nil {
 				continue
 			}
 			l, seen := lookups[e.XID]

@@ -52,13 +52,15 @@ func (s *Server) history(ctx context.Context, q *request) (any, error) {
 		Group: common.group, Service: q.text("service"), Cause: q.text("cause"), Failed: q.yes("failed"), Cursor: q.text("cursor"),
 		Resource: q.text("resource"), Warning: q.text("warning"), CauseID: q.text("causeId"),
 	}
-	if known := history.WarningFilters(); f.Warning != "" && !slices.Contains(known, f.Warning) {
+	known := history.WarningFilters()
+	if f.Warning != "" && !slices.Contains(known, f.Warning) {
 		return nil, bad("give one of "+strings.Join(known, ", "), fmt.Sprintf("warning=%.80q is not valid", f.Warning))
 	}
 	for _, status := range common.statuses {
 		f.Statuses = append(f.Statuses, status.String())
 	}
-	for name, at := range map[string]*time.Time{"since": &f.Since, "until": &f.Until, "beganBefore": &f.BeganBefore} {
+	timeParameters := map[string]*time.Time{"since": &f.Since, "until": &f.Until, "beganBefore": &f.BeganBefore}
+	for name, at := range timeParameters {
 		if value := q.text(name); value != "" && at.UnmarshalText([]byte(value)) != nil {
 			return nil, bad("give a time such as 2026-01-31T14:00:00Z", fmt.Sprintf("%s=%.80q is not valid", name, value))
 		}
@@ -88,9 +90,9 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 		s.addLeaderlessGap(&own.Coverage)
 		pages = append(pages, own)
 	}
-	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.History, error) {
-		return c.History(ctx, f)
-	}) {
+
+	search := func(ctx context.Context, c *operator.Client) (operator.History, error) { return c.History(ctx, f) }
+	for _, p := range gather(ctx, s, q, search) {
 		if p.err == nil && !p.value.Coverage.Off {
 			pages = append(pages, p.value)
 		} else if errors.Is(p.err, context.DeadlineExceeded) {
@@ -117,11 +119,16 @@ func (s *Server) addLeaderlessGap(c *operator.Coverage) {
 
 // suffices reports whether this node's page of results is complete, so that the other nodes need not be queried.
 func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool {
-	switch {
-	case s.cfg.Cluster != nil && (f.Warning != "" || time.Since(time.Unix(s.historyTimedOut.Load(), 0)) > time.Minute):
+	if s.cfg.Cluster != nil {
 		// In a cluster, a hazard is recorded only in the history of the node that learned of it. So the other nodes are
 		// queried, unless one of them has timed out in the last minute and the search is not for hazards.
-		return false
+		searchesHazards := f.Warning != ""
+		peerTimedOutRecently := time.Since(time.Unix(s.historyTimedOut.Load(), 0)) <= time.Minute
+		if searchesHazards || !peerTimedOutRecently {
+			return false
+		}
+	}
+	switch {
 	case f.XID != "":
 		return len(own.Items) > 0
 	case s.cfg.Cluster == nil:
@@ -129,11 +136,16 @@ func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool
 		// another node.
 		return f.Key == ""
 	}
+
 	// Each cluster node has its own copy of the history, with its own start, end and gaps. A full page from the middle
 	// of this node's copy is complete, so an export need not wait for a node that is down. This does not apply to a
 	// search by key, whose pages are not strictly ordered by time.
-	return f.Cursor != "" && !f.ByKey() && own.Next != "" && len(own.Items) == f.Limit && len(own.Coverage.Gaps) == 0 &&
-		own.Items[f.Limit-1].Ended.After(own.Coverage.CommittedSince) && own.Items[0].Ended.Before(s.cfg.History.Unseen().From)
+	isFullMiddlePage := f.Cursor != "" && own.Next != "" && len(own.Items) == f.Limit
+	if !isFullMiddlePage || f.ByKey() || len(own.Coverage.Gaps) > 0 {
+		return false
+	}
+	newest, oldest := own.Items[0].Ended, own.Items[f.Limit-1].Ended
+	return oldest.After(own.Coverage.CommittedSince) && newest.Before(s.cfg.History.Unseen().From)
 }
 
 // lookupTimeout limits the time spent reading the history, for the details of one transaction or for a summary of

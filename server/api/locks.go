@@ -33,10 +33,10 @@ func (q *request) place() (p lockCursor, err error) {
 		return p, nil
 	}
 	at, rows, _ := strings.Cut(text, "-")
-	var err1, err2 error
-	p.at, err1 = strconv.ParseInt(at, 10, 64)
-	p.rows, err2 = strconv.Atoi(rows)
-	if err1 != nil || err2 != nil || p.at <= 0 || p.rows < 0 {
+	var idErr, rowsErr error
+	p.at, idErr = strconv.ParseInt(at, 10, 64)
+	p.rows, rowsErr = strconv.Atoi(rows)
+	if idErr != nil || rowsErr != nil || p.at <= 0 || p.rows < 0 {
 		return p, errCursor
 	}
 	return p, nil
@@ -65,11 +65,18 @@ func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 		}
 		return s.withWaiters(ctx, q, list.page), err
 	}
+
+	// If the request names a row, try to find its holder without a scan.
 	if f.table != "" && f.key != "" && from == (lockCursor{}) {
-		if found, err := s.lockOf(ctx, f); err != nil || len(found) > 0 {
-			return s.withWaiters(ctx, q, operator.Page[operator.Lock]{Items: found}), err
+		found, err := s.lockOf(ctx, f)
+		if err != nil {
+			return operator.Page[operator.Lock]{}, err
+		}
+		if len(found) > 0 {
+			return s.withWaiters(ctx, q, operator.Page[operator.Lock]{Items: found}), nil
 		}
 	}
+
 	next, err := s.scan(ctx, max(0, from.at-1), list.add)
 	if list.page.Next == "" && next != "" { // the scan reached its limit before the page was full
 		id, _ := strconv.ParseInt(next, 10, 64)
@@ -134,13 +141,17 @@ var errPageFull = errors.New("the page is full")
 
 // add adds the rows that a transaction has locked. It returns false when the page is full.
 func (l *lockList) add(state *storage.State) bool {
-	skip, seen := 0, 0
+	skip := 0 // rows that earlier pages have covered
+	seen := 0
 	if state.Global.ID == l.from.at {
 		skip = l.from.rows
 	}
 	for i := range state.Branches {
 		b := &state.Branches[i]
-		if !b.Locked || l.filter.resource != "" && !sameResource(l.filter.resource, b.ResourceID) {
+		if !b.Locked {
+			continue
+		}
+		if l.filter.resource != "" && !sameResource(l.filter.resource, b.ResourceID) {
 			continue
 		}
 		err := storage.EachRow(b.LockKey, func(table, key string) error {

@@ -69,7 +69,8 @@ func refusal(all []operator.Member, name string, a *operator.MemberAction) error
 		}
 		return notFound("there are "+strings.Join(names, ", "), fmt.Sprintf("no node of the cluster is called %.80q", name))
 	}
-	switch m := &all[i]; a.Kind {
+	m := &all[i]
+	switch a.Kind {
 	case operator.RemoveNode:
 		return refuseToRemove(all, m)
 	case operator.PassLead:
@@ -87,8 +88,10 @@ func refuseNew(all []operator.Member, known int, name, address string) error {
 	if name == "" || len(name) > longestName || strings.ContainsFunc(name, strange) {
 		return bad(fmt.Sprintf("give 1 to %d letters, digits, dots, hyphens or underscores", longestName), fmt.Sprintf("%.80q cannot be the name of a node", name))
 	}
-	host, port, err := net.SplitHostPort(address)
-	if number, e := strconv.Atoi(port); err != nil || e != nil || host == "" || number < 1 || number > 65535 {
+	host, port, splitErr := net.SplitHostPort(address)
+	portNumber, portErr := strconv.Atoi(port)
+	validPort := portErr == nil && portNumber >= 1 && portNumber <= 65535
+	if splitErr != nil || host == "" || !validPort {
 		return bad("give host:port, as the other nodes reach the new one", fmt.Sprintf("%.80q is no address of a node", address))
 	}
 

@@ -84,7 +84,8 @@ func (s *Server) askLeader(w http.ResponseWriter, h *http.Request) {
 		s.fail(w, err)
 		return
 	}
-	answer, err := (&http.Client{Transport: s.colleagues, Timeout: leaderTimeout}).Do(r)
+	client := &http.Client{Transport: s.colleagues, Timeout: leaderTimeout}
+	answer, err := client.Do(r)
 	if err != nil {
 		s.fail(w, failed(operator.CodeUnavailable, "ask the leader itself, at "+leader, "the leader of the cluster did not answer: "+err.Error()))
 		return
@@ -133,13 +134,15 @@ func (s *Server) needsPeerDiagnostics() bool { return s.cfg.Cluster == nil }
 func (s *Server) waitsOf(ctx context.Context, q *request, x string) []operator.Wait {
 	all := s.cfg.Coordinator.Trouble().Waits
 	if s.needsPeerDiagnostics() {
-		for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Page[operator.Wait], error) {
+		fetch := func(ctx context.Context, c *operator.Client) (operator.Page[operator.Wait], error) {
 			return c.Waits(ctx)
-		}) {
+		}
+		for _, p := range gather(ctx, s, q, fetch) {
 			all = append(all, p.value.Items...)
 		}
 	}
-	all = slices.DeleteFunc(append([]operator.Wait{}, all...), func(w operator.Wait) bool { return x != "" && w.For != x })
+	all = append([]operator.Wait{}, all...) // a copy, and never nil, so that it is encoded as a JSON array
+	all = slices.DeleteFunc(all, func(w operator.Wait) bool { return x != "" && w.For != x })
 	slices.SortStableFunc(all, func(a, b operator.Wait) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.XID, b.XID)) })
 	return all
 }

@@ -56,14 +56,18 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 			Remedy: "correct the records, which the log of this server names",
 		})
 	}
-	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Overview, error) { return c.Overview(ctx) }) {
+
+	// Add the figures of the other nodes, and note which nodes have a problem.
+	fetch := func(ctx context.Context, c *operator.Client) (operator.Overview, error) { return c.Overview(ctx) }
+	for _, p := range gather(ctx, s, q, fetch) {
 		i := slices.IndexFunc(o.Nodes, func(n operator.Node) bool { return n.Address == p.node })
 		switch {
 		case i < 0: // the node has just left
 		case p.err != nil:
 			o.Nodes[i].Problem = p.err.Error()
-			if known := new(operator.Error); errors.As(p.err, &known) {
-				o.Nodes[i].Problem = known.Message // omit the remedy, which addresses that node's client
+			var apiErr *operator.Error
+			if errors.As(p.err, &apiErr) {
+				o.Nodes[i].Problem = apiErr.Message // omit the remedy, which addresses that node's client
 			}
 		case p.value.Ready != "ok":
 			o.Nodes[i].Problem = p.value.Ready
@@ -210,9 +214,11 @@ func (s *Server) services(ctx context.Context, q *request) (any, error) {
 			Version: c.Version.String(), Node: s.cfg.Address, Begins: c.TM, Resources: resources, Since: c.Since.UTC(), Preset: c.Preset,
 		})
 	}
-	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Page[operator.Service], error) {
+
+	fetch := func(ctx context.Context, c *operator.Client) (operator.Page[operator.Service], error) {
 		return c.Services(ctx)
-	}) {
+	}
+	for _, p := range gather(ctx, s, q, fetch) {
 		items = append(items, p.value.Items...)
 	}
 	return operator.Page[operator.Service]{Items: items}, nil

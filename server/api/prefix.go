@@ -14,7 +14,10 @@ func nextWithDigits(after int64, digits string) int64 {
 	if err != nil || low == 0 || digits[0] == '0' {
 		return 0
 	}
-	for width := uint64(1); ; low, width = low*10, width*10 {
+
+	// Each iteration examines one range: the width ids that start at low.
+	width := uint64(1)
+	for {
 		next := max(low, uint64(after)+1)
 		if next > math.MaxInt64 {
 			return 0
@@ -25,6 +28,8 @@ func nextWithDigits(after int64, digits string) int64 {
 		if low > math.MaxInt64/10 {
 			return 0
 		}
+		low *= 10
+		width *= 10
 	}
 }
 

@@ -47,17 +47,23 @@ func problemAt(state *storage.State, item *operator.Transaction, service func(*s
 	p := operator.Problem{Service: g.ApplicationID}
 	cause := mainProblem(state)
 	if b := state.Branch(cause.Branch); b != nil {
-		p.Service, p.Resource = cmp.Or(service(b), p.Service), protocol.HideCredentials(b.ResourceID)
+		p.Service = cmp.Or(service(b), p.Service)
+		p.Resource = protocol.HideCredentials(b.ResourceID)
 		if protocol.IsHTTPClient(b.ClientID) {
 			p.EnlistedBy = b.Application()
 		}
 	} else if cause.Branch == protocol.WholeSaga {
 		p.Resource = g.ApplicationID + "#" + g.Group
 	}
+
+	// The first line of the error message is part of the problem's ID. It is left out if the table or the kind already
+	// identifies the problem.
 	message, _, _ := strings.Cut(redact(cause.Text, state), "\n")
 	if table := changedTable(cause.Rows, message); table != "" && cause.Final() {
-		p.Table, message = table, ""
+		p.Table = table
+		message = ""
 	}
+
 	switch {
 	case item.Phase == operator.Open && item.Lingers:
 		p.Kind = operator.ProblemSlow
@@ -70,7 +76,8 @@ func problemAt(state *storage.State, item *operator.Transaction, service func(*s
 	case item.Phase == operator.Waiting:
 		p.Kind = operator.ProblemFailed
 	case strings.Contains(message, peers.ErrNoChannel.Error()):
-		p.Kind, message = operator.ProblemDisconnected, ""
+		p.Kind = operator.ProblemDisconnected
+		message = ""
 	default:
 		p.Kind = operator.ProblemRetrying
 	}
@@ -102,11 +109,19 @@ func changedTable(report, message string) string {
 // and then the lowest branch id. The choice therefore does not depend on the order in which responses arrived.
 func mainProblem(state *storage.State) (main txn.Problem) {
 	for i, p := range txn.Problems(state) {
-		if i == 0 || p.Final() && !main.Final() || p.Final() == main.Final() && p.Branch < main.Branch {
+		if i == 0 || takesPrecedence(p, main) {
 			main = p
 		}
 	}
 	return main
+}
+
+// takesPrecedence reports whether mainProblem prefers the failure a to the failure b.
+func takesPrecedence(a, b txn.Problem) bool {
+	if a.Final() != b.Final() {
+		return a.Final()
+	}
+	return a.Branch < b.Branch
 }
 
 // problemFilter selects stuck transactions by their problem.
@@ -136,8 +151,12 @@ func (f problemFilter) selects(state *storage.State, item *operator.Transaction)
 		services = append(services, p.EnlistedBy)
 		names = append(names, problemAt(state, item, (*storage.Branch).Application).ID)
 	}
-	named := slices.ContainsFunc(strings.Split(f.problems, ","), func(name string) bool { return slices.Contains(names, name) })
-	return (f.problems == "" || named) && (f.service == "" || slices.Contains(services, f.service)) && (f.table == "" || f.table == p.Table)
+
+	isListed := slices.ContainsFunc(strings.Split(f.problems, ","), func(name string) bool { return slices.Contains(names, name) })
+	problemMatches := f.problems == "" || isListed
+	serviceMatches := f.service == "" || slices.Contains(services, f.service)
+	tableMatches := f.table == "" || f.table == p.Table
+	return problemMatches && serviceMatches && tableMatches
 }
 
 // stuckTime is how long one request may page through the stuck transactions.
@@ -150,13 +169,19 @@ func (s *Server) allStuck(ctx context.Context, q *request) (all []operator.Trans
 	if err != nil {
 		return nil, false, err
 	}
-	for after, began := int64(0), time.Now(); len(all) < operator.MaxBulk && time.Since(began) < stuckTime; {
+
+	var after int64
+	began := time.Now()
+	for len(all) < operator.MaxBulk && time.Since(began) < stuckTime {
 		page, err := s.stuck(ctx, q, &f, after, min(operator.MaxPage, operator.MaxBulk-len(all)))
 		all = append(all, page.Items...)
-		if err != nil || page.Next == "" {
+		if err != nil {
 			return all, false, err
 		}
-		after, _ = strconv.ParseInt(page.Next, 10, 64) // s.stuck produced the cursor, so it is valid
+		if page.Next == "" {
+			return all, false, nil
+		}
+		after, _ = strconv.ParseInt(page.Next, 10, 64) // stuckPage produced the cursor, so it is valid
 	}
 	return all, true, nil
 }

@@ -15,7 +15,8 @@ import (
 // another writer had changed its rows. The script is generated from the services' reports of those rows.
 func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	var options operator.RepairOptions
-	for name, list := range map[string]*[]string{"amounts": &options.Amounts, "values": &options.Values} {
+	listParameters := map[string]*[]string{"amounts": &options.Amounts, "values": &options.Values}
+	for name, list := range listParameters {
 		if text := q.text(name); text != "" && json.Unmarshal([]byte(text), list) != nil {
 			return nil, bad(`give a JSON array such as ["stock.count"]`, "the parameter "+name+" cannot be read")
 		}
@@ -29,10 +30,11 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	var resources []string
 	reports = slices.DeleteFunc(reports, func(r repairsql.Report) bool {
 		return q.text("resource") != "" && !sameResource(r.Resource, q.text("resource"))
 	})
+
+	var resources []string
 	for _, r := range reports {
 		resources = append(resources, r.Resource)
 	}

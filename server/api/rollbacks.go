@@ -38,10 +38,13 @@ func (s *Server) rollbacks(ctx context.Context, q *request) (any, error) {
 	best, err := s.ownRollbacks(ctx)
 	complete := err == nil && len(best.Coverage.Gaps) == 0 && !best.Coverage.FailedSince.After(best.Since)
 	if s.cfg.Cluster != nil && !complete {
-		for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Rollbacks, error) {
-			return c.Rollbacks(ctx)
-		}) {
-			if p.err == nil && !p.value.Coverage.Off && (err != nil || p.value.Total > best.Total) {
+		fetch := func(ctx context.Context, c *operator.Client) (operator.Rollbacks, error) { return c.Rollbacks(ctx) }
+		for _, p := range gather(ctx, s, q, fetch) {
+			if p.err != nil || p.value.Coverage.Off {
+				continue
+			}
+			// If this node's history is unreadable, any summary from another node is better.
+			if err != nil || p.value.Total > best.Total {
 				best = p.value
 				err = nil
 			}

@@ -34,8 +34,10 @@ type route struct {
 	// foreign is true if a third party, such as an identity provider, chooses the query parameters. They are then not
 	// validated.
 	foreign bool
-	// keyed is true if the request needs an idempotency key. optionalBody is true if the request body may be empty.
-	keyed, optionalBody bool
+	// needsIdempotencyKey is true if the request must have an Idempotency-Key header.
+	keyed bool
+	// optionalBody is true if the request body may be empty.
+	optionalBody bool
 	// body and result are zero values of the request and response types. body is nil if the request has no body. result
 	// is nil if the response is a Download.
 	body, result any
@@ -107,7 +109,10 @@ func (q *request) period(name string) time.Duration {
 // read validates the query parameters and decodes the body. Every error that it returns is a client error, to be sent
 // in the response.
 func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
-	q := &request{request: h, reply: w.Header(), from: h.RemoteAddr, xid: h.PathValue("xid"), node: h.Header.Get(headAsked) != ""}
+	q := &request{
+		request: h, reply: w.Header(), from: h.RemoteAddr, xid: h.PathValue("xid"),
+		node: h.Header.Get(headAsked) != "",
+	}
 	var err error
 	q.values, err = url.ParseQuery(h.URL.RawQuery)
 	if err != nil {

@@ -20,12 +20,18 @@ func sagasOf(state *storage.State) (sagas []operator.Saga) {
 	for i := range state.Branches {
 		b := &state.Branches[i]
 		name, first, isState := strings.Cut(b.ResourceID, "#")
-		if b.Type != protocol.TypeSaga || !isState || slices.ContainsFunc(sagas, func(s operator.Saga) bool { return s.Machine == name }) {
+		if b.Type != protocol.TypeSaga || !isState {
 			continue
 		}
+		alreadyListed := slices.ContainsFunc(sagas, func(s operator.Saga) bool { return s.Machine == name })
+		if alreadyListed {
+			continue
+		}
+
 		saga := operator.Saga{Machine: name, States: []operator.SagaState{{Name: first, Next: []string{}}}}
 		if outline, ok := protocol.ParseSagaOutline(b.ApplicationData); ok {
-			saga.Complete, saga.States = true, statesOf(&outline)
+			saga.Complete = true
+			saga.States = statesOf(&outline)
 		}
 		saga.States = markStates(saga, state.Branches[i:])
 		if i > 0 && over(sagas, name, state.Branches[i-1].ResourceID) {
@@ -56,7 +62,9 @@ func over(around []operator.Saga, name, before string) bool {
 			if s.Name == name {
 				return s.Standing == operator.SagaPassed
 			}
-			passed = passed || saga.Machine+"#"+s.Name == before && s.Standing == operator.SagaPassed
+			if saga.Machine+"#"+s.Name == before && s.Standing == operator.SagaPassed {
+				passed = true
+			}
 		}
 	}
 	return passed
@@ -93,13 +101,17 @@ func markStates(saga operator.Saga, branches []storage.Branch) []operator.SagaSt
 		}
 		at := slices.IndexFunc(states, func(s operator.SagaState) bool { return s.Name == ran })
 		if at < 0 {
-			at, states = len(states), append(states, operator.SagaState{Name: ran, Next: []string{}})
+			at = len(states)
+			states = append(states, operator.SagaState{Name: ran, Next: []string{}})
 		}
-		if !saga.Complete && last >= 0 && last != at && !slices.Contains(states[last].Next, ran) {
-			states[last].Next = append(states[last].Next, ran)
-		}
-		if last >= 0 && states[last].Standing == operator.SagaHere {
-			states[last].Standing = operator.SagaPassed
+		if last >= 0 {
+			isNewTransition := !saga.Complete && last != at && !slices.Contains(states[last].Next, ran)
+			if isNewTransition {
+				states[last].Next = append(states[last].Next, ran)
+			}
+			if states[last].Standing == operator.SagaHere {
+				states[last].Standing = operator.SagaPassed
+			}
 		}
 		states[at].Runs++
 		states[at].Standing = stateStatus(&branches[i])

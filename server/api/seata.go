@@ -143,12 +143,15 @@ func (s *Server) seata(w http.ResponseWriter, h *http.Request) {
 		return
 	}
 	who, err := s.authorize(h, operator.Operate)
-	if err == nil && refusal != "" {
-		err = errors.New(refusal)
+	if err != nil {
+		s.seataAnswer(w, nil, err)
+		return
 	}
-	if err == nil {
-		err = s.seataAct(h, who, kind, strings.Contains(asked, "delete"))
+	if refusal != "" {
+		s.seataAnswer(w, nil, errors.New(refusal))
+		return
 	}
+	err = s.seataAct(h, who, kind, strings.Contains(asked, "delete"))
 	s.seataAnswer(w, seataSingle{seataResult: seataOK}, err)
 }
 
@@ -160,9 +163,8 @@ func (s *Server) seataAnswer(w http.ResponseWriter, value any, err error) {
 		return
 	}
 	status := http.StatusOK
-	switch refused := failureOf(err).status; refused {
-	case http.StatusForbidden, http.StatusUnauthorized:
-		status = refused
+	if code := failureOf(err).status; code == http.StatusForbidden || code == http.StatusUnauthorized {
+		status = code
 	}
 	s.write(w, status, seataSingle{seataResult: seataResult{"500", err.Error(), false}})
 }
@@ -184,7 +186,8 @@ func (s *Server) seataAct(h *http.Request, who accounts.Person, kind operator.Ki
 	if err != nil {
 		return err
 	}
-	if d, ok := answer.(operator.Details); ok && ends && kind != operator.Resolve && d.Phase != operator.Ended {
+	mustEnd := ends && kind != operator.Resolve
+	if d, ok := answer.(operator.Details); ok && mustEnd && d.Phase != operator.Ended {
 		return errors.New("the transaction has not ended: " + d.Reason + "; qiao tx show " + d.XID + " tells what can be done")
 	}
 	return nil
@@ -198,10 +201,17 @@ func seataMatch(v url.Values) func(*storage.State) bool {
 	to, _ := strconv.ParseInt(v.Get("timeEnd"), 10, 64)
 	return func(s *storage.State) bool {
 		g := &s.Global
-		return strings.Contains(s.XID, v.Get("xid")) && strings.Contains(g.ApplicationID, v.Get("applicationId")) &&
-			strings.Contains(g.Name, v.Get("transactionName")) && strings.Contains(g.Group, v.Get("vgroup")) &&
-			(status == "" || status == strconv.Itoa(int(txn.Status(s)))) &&
-			g.BeganAt >= from && (to == 0 || g.BeganAt <= to)
+		textsMatch := strings.Contains(s.XID, v.Get("xid")) &&
+			strings.Contains(g.ApplicationID, v.Get("applicationId")) &&
+			strings.Contains(g.Name, v.Get("transactionName")) &&
+			strings.Contains(g.Group, v.Get("vgroup"))
+		if !textsMatch {
+			return false
+		}
+		if status != "" && status != strconv.Itoa(int(txn.Status(s))) {
+			return false
+		}
+		return g.BeganAt >= from && (to == 0 || g.BeganAt <= to)
 	}
 }
 
@@ -252,13 +262,15 @@ func seataSessionOf(state *storage.State, branches bool) seataSession {
 		XID: state.XID, TransactionID: id, Status: int(txn.Status(state)), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
 		Timeout: g.Timeout(), BeginTime: g.BeganAt, Created: g.BeganAt, Modified: g.BeganAt, Branches: []seataBranch{},
 	}
+	if !branches {
+		return session
+	}
 	for i := range state.Branches {
-		if b := &state.Branches[i]; branches {
-			session.Branches = append(session.Branches, seataBranch{
-				XID: state.XID, TransactionID: id, BranchID: strconv.FormatInt(b.ID, 10), Resource: protocol.HideCredentials(b.ResourceID),
-				Type: b.Type.String(), Status: int(b.Status), Client: b.ClientID, Created: b.RegisteredAt, Modified: b.RegisteredAt,
-			})
-		}
+		b := &state.Branches[i]
+		session.Branches = append(session.Branches, seataBranch{
+			XID: state.XID, TransactionID: id, BranchID: strconv.FormatInt(b.ID, 10), Resource: protocol.HideCredentials(b.ResourceID),
+			Type: b.Type.String(), Status: int(b.Status), Client: b.ClientID, Created: b.RegisteredAt, Modified: b.RegisteredAt,
+		})
 	}
 	return session
 }
@@ -279,7 +291,10 @@ func (s *Server) seataLocks(ctx context.Context, v url.Values) (any, error) {
 			}
 			_ = storage.EachRow(b.LockKey, func(table, key string) error { // the lock key was validated before it was stored
 				if strings.Contains(table, v.Get("tableName")) && (v.Get("pk") == "" || key == v.Get("pk")) {
-					add(seataLock{state.XID, id, branch, resource, table, key, string(storage.NewRowKey(resource, table, key)), b.RegisteredAt, b.RegisteredAt})
+					add(seataLock{
+						XID: state.XID, TransactionID: id, BranchID: branch, Resource: resource, Table: table, Key: key,
+						RowKey: string(storage.NewRowKey(resource, table, key)), Created: b.RegisteredAt, Modified: b.RegisteredAt,
+					})
 				}
 				return nil
 			})

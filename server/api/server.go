@@ -122,11 +122,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // leader or calls the route's handler, and writes the result.
 func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
 	who, err := s.authorize(h, r.needs)
-	if err == nil && r.people && s.cfg.Accounts == nil {
-		err = notFound("use a server that qiao server starts", "this server has no accounts")
-	}
 	if err != nil {
 		s.fail(w, err)
+		return
+	}
+	if r.people && s.cfg.Accounts == nil {
+		s.fail(w, notFound("use a server that qiao server starts", "this server has no accounts"))
 		return
 	}
 	q, err := r.read(w, h)

@@ -29,9 +29,13 @@ import (
 // store, the pages of all nodes are merged.
 func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, limit int) (page operator.Page[operator.Transaction], err error) {
 	page, err = s.ownStuck(ctx, q, f, after, limit)
-	if err != nil || !s.needsPeerDiagnostics() {
+	if err != nil {
 		return page, err
 	}
+	if !s.needsPeerDiagnostics() {
+		return page, nil
+	}
+
 	asked := operator.Filter{
 		Application: f.application, Group: f.group, Name: f.name, Resource: f.resource, XID: f.x, OlderThan: q.period("olderThan"),
 		Stuck: true, Limit: limit,
@@ -42,10 +46,12 @@ func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, 
 	for _, status := range f.statuses {
 		asked.Statuses = append(asked.Statuses, status.String())
 	}
-	var pages []operator.Page[operator.Transaction]
-	for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Page[operator.Transaction], error) {
+	fetch := func(ctx context.Context, c *operator.Client) (operator.Page[operator.Transaction], error) {
 		return c.Transactions(ctx, asked)
-	}) {
+	}
+
+	var pages []operator.Page[operator.Transaction]
+	for _, p := range gather(ctx, s, q, fetch) {
 		p.value.Items, err = s.refilter(ctx, f, p.value.Items)
 		if err != nil {
 			return page, err
@@ -65,7 +71,8 @@ func (s *Server) refilter(ctx context.Context, f *filter, items []operator.Trans
 		if err != nil {
 			return nil, err
 		}
-		item.Key, item.Problem = state.Global.BusinessKey(), problemOf(&state, &item)
+		item.Key = state.Global.BusinessKey()
+		item.Problem = problemOf(&state, &item)
 		if state.Exists() && !state.Finished() && f.selects(&state) && f.problem.selects(&state, &item) {
 			selected = append(selected, item)
 		}
@@ -80,14 +87,19 @@ func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int6
 	trouble := s.cfg.Coordinator.Trouble()
 	blocking := s.blocking(ctx, &trouble)
 	_, lingering := s.longRunning(ctx, q)
+
+	// Collect the ids of the candidates after the cursor, in order and without duplicates.
+	candidates := slices.Concat(trouble.Parked, trouble.Retrying, slices.Collect(maps.Keys(blocking)), slices.Collect(maps.Keys(lingering)))
 	var ids []int64
 	xids := make(map[int64]string)
-	for _, x := range slices.Concat(trouble.Parked, trouble.Retrying, slices.Collect(maps.Keys(blocking)), slices.Collect(maps.Keys(lingering))) {
+	for _, x := range candidates {
 		if _, id, err := xid.Parse(x); err == nil && id > after && xids[id] == "" {
-			ids, xids[id] = append(ids, id), x
+			ids = append(ids, id)
+			xids[id] = x
 		}
 	}
 	slices.Sort(ids)
+
 	for i, id := range ids {
 		// End the page early enough that a requesting node does not time out and lose it.
 		late := i > 0 && time.Since(began) >= s.colleagues.timeout/2
@@ -102,16 +114,19 @@ func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int6
 		if err != nil {
 			return page, err
 		}
-		if state.Exists() && !state.Finished() && f.selects(&state) {
-			item := s.summary(&state)
-			if open := cmp.Or(blocking[state.XID], lingering[state.XID]); item.Reason == "" && open != "" {
-				item.Reason = open + s.describeDisconnected(&state)
-			}
-			item.Lingers = blocking[state.XID] == "" && lingering[state.XID] != ""
-			item.Problem = problemOf(&state, &item)
-			if f.problem.selects(&state, &item) {
-				page.Items = append(page.Items, item)
-			}
+		if !state.Exists() || state.Finished() || !f.selects(&state) {
+			continue
+		}
+
+		item := s.summary(&state)
+		undecidedReason := cmp.Or(blocking[state.XID], lingering[state.XID])
+		if item.Reason == "" && undecidedReason != "" {
+			item.Reason = undecidedReason + s.describeDisconnected(&state)
+		}
+		item.Lingers = blocking[state.XID] == "" && lingering[state.XID] != ""
+		item.Problem = problemOf(&state, &item)
+		if f.problem.selects(&state, &item) {
+			page.Items = append(page.Items, item)
 		}
 	}
 	return page, nil
@@ -144,10 +159,12 @@ func (s *Server) blocking(ctx context.Context, trouble *coordinator.Trouble) map
 	how := make(map[string]string)
 	for _, b := range trouble.Blockers[:min(len(trouble.Blockers), maxBlocking)] {
 		state, err := s.cfg.Store.Load(ctx, b.XID)
-		if err != nil || !state.Exists() || phaseOf(&state) != operator.Open || !isOld(&state) {
+		if err != nil {
 			continue // store failures are reported elsewhere
 		}
-		how[b.XID] = blocks(&b)
+		if state.Exists() && phaseOf(&state) == operator.Open && isOld(&state) {
+			how[b.XID] = blocks(&b)
+		}
 	}
 	return how
 }
@@ -186,7 +203,11 @@ func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.S
 	lingering = make(map[string]string)
 	began := time.Now()
 	left := s.scanLimit()
-	for after, more := int64(0), true; more; {
+
+	// Each iteration scans the id range of one worker, and sets more if the next range has to be scanned.
+	var after int64
+	more := true
+	for more {
 		more = false
 		// Ignore the error. An unavailable store or a loss of leadership is reported elsewhere.
 		_ = s.cfg.Store.Scan(ctx, after, func(state storage.State) bool {

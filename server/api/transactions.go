@@ -80,7 +80,8 @@ func (q *request) offset() (int, error) {
 func pageOf[T any](all []T, from, limit int) operator.Page[T] {
 	page := operator.Page[T]{Items: all[min(from, len(all)):]}
 	if len(page.Items) > limit {
-		page.Items, page.Next = page.Items[:limit], strconv.Itoa(from+limit)
+		page.Items = page.Items[:limit]
+		page.Next = strconv.Itoa(from + limit)
 	}
 	return page
 }
@@ -97,8 +98,10 @@ type filter struct {
 
 // filter builds a filter from the request's query parameters.
 func (q *request) filter() (f filter, err error) {
-	f = filter{application: q.text("application"), group: q.text("group"), name: q.text("name"), resource: q.text("resource"), x: q.text("xid")}
-	f.key, f.search = q.text("key"), q.text("search")
+	f = filter{
+		application: q.text("application"), group: q.text("group"), name: q.text("name"), resource: q.text("resource"),
+		x: q.text("xid"), key: q.text("key"), search: q.text("search"),
+	}
 	if age := q.period("olderThan"); age > 0 {
 		f.before = time.Now().Add(-age).UnixMilli()
 	}
@@ -140,11 +143,20 @@ func (f *filter) selects(s *storage.State) bool {
 		(f.group == "" || f.group == g.Group) &&
 		(f.name == "" || f.name == g.Name) &&
 		(f.key == "" || hasKey(g, f.key)) &&
-		(f.search == "" || hasKey(g, f.search) || operator.MatchesKey(g.BusinessKey(), f.search) ||
-			operator.MatchesName(g.Name, f.search)) &&
+		(f.search == "" || matchesSearch(g, f.search)) &&
 		(f.before == 0 || g.BeganAt <= f.before) &&
 		strings.HasPrefix(s.XID, f.x) &&
-		(f.resource == "" || slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return sameResource(f.resource, b.ResourceID) }))
+		(f.resource == "" || usesResource(s, f.resource))
+}
+
+// matchesSearch reports whether a search text matches the transaction's business key or its name.
+func matchesSearch(g *storage.Global, search string) bool {
+	return hasKey(g, search) || operator.MatchesKey(g.BusinessKey(), search) || operator.MatchesName(g.Name, search)
+}
+
+// usesResource reports whether one of the transaction's branches belongs to resource.
+func usesResource(s *storage.State, resource string) bool {
+	return slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return sameResource(resource, b.ResourceID) })
 }
 
 // hasKey reports whether key is g's business key. A saga's key may have been truncated when it was stored, so key is
@@ -176,8 +188,10 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 	if q.yes("stuck") || f.problem != (problemFilter{}) {
 		return s.stuck(ctx, q, &f, after, limit)
 	}
+
 	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
-	if _, _, err := xid.Parse(f.x); err == nil && after == 0 {
+	_, _, parseErr := xid.Parse(f.x)
+	if parseErr == nil && after == 0 {
 		// If the filter parses as an XID, it is usually complete, so try a direct lookup before a prefix search.
 		state, err := s.cfg.Store.Load(ctx, f.x)
 		if err != nil {
@@ -217,8 +231,11 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 			}
 			return len(page.Items) < limit
 		})
-		if err != nil || passed == 0 {
+		if err != nil {
 			return err
+		}
+		if passed == 0 { // the page is full, or the scan has reached its limit or the end of the store
+			return nil
 		}
 		after = passed
 		page.Next = ""
@@ -235,7 +252,8 @@ func (s *Server) scan(ctx context.Context, after int64, f func(*storage.State) b
 		if left%clockEvery == 0 && time.Since(began) > pageTime {
 			left = 0
 		}
-		if more := f(&state) && left > 0; !more {
+		wantsMore := f(&state)
+		if !wantsMore || left <= 0 {
 			next = strconv.FormatInt(state.Global.ID, 10)
 			return false
 		}
@@ -273,8 +291,12 @@ func branchesOf(state *storage.State) iter.Seq[*storage.Branch] {
 	return func(yield func(*storage.Branch) bool) {
 		for i := range state.Branches {
 			b := &state.Branches[i]
-			_, revokes := txn.RevocationOf(b)
-			if _, event := txn.CallEventOf(b); !revokes && !event && !yield(b) {
+			_, isRevocation := txn.RevocationOf(b)
+			_, isCallEvent := txn.CallEventOf(b)
+			if isRevocation || isCallEvent {
+				continue
+			}
+			if !yield(b) {
 				return
 			}
 		}
@@ -334,7 +356,8 @@ func countRows(b *storage.Branch) (n int) {
 // transaction returns the full details of one transaction, open or finished.
 func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 	state, err := s.load(ctx, q)
-	if state.Finished() || err != nil && failureOf(err).body.Code == operator.CodeNotFound {
+	notInStore := err != nil && failureOf(err).body.Code == operator.CodeNotFound
+	if state.Finished() || notInStore {
 		return s.finished(ctx, q, &state, err)
 	}
 	if err != nil {
@@ -347,7 +370,8 @@ func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 	}
 	if d.Phase == operator.Open {
 		trouble := s.cfg.Coordinator.Trouble()
-		if i := slices.IndexFunc(trouble.Blockers, func(b coordinator.Blocker) bool { return b.XID == q.xid }); i >= 0 {
+		i := slices.IndexFunc(trouble.Blockers, func(b coordinator.Blocker) bool { return b.XID == q.xid })
+		if i >= 0 {
 			d.Reason = blocks(&trouble.Blockers[i]) + s.describeDisconnected(&state)
 		} else if lingers(&state) {
 			d.Reason = describeProgress(&state) + s.describeDisconnected(&state)

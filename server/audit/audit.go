@@ -64,7 +64,8 @@ func Note(r operator.Record, tell string) storage.Note {
 	if err != nil { // cannot happen: r holds only strings, numbers and a valid time
 		panic(fmt.Sprintf("audit: encode a record: %v", err))
 	}
-	return storage.Note{Kind: storage.NoteAudit, Key: key(r.At, r.XID+r.Account+r.Node, tell), Value: storage.ASCII(string(value))}
+	subject := r.XID + r.Account + r.Node
+	return storage.Note{Kind: storage.NoteAudit, Key: key(r.At, subject, tell), Value: storage.ASCII(string(value))}
 }
 
 // Insist calls write until it succeeds, and waits for interval between attempts. It retries only if the store is
@@ -98,15 +99,17 @@ func Write(ctx context.Context, store Writer, r operator.Record, tell string) er
 		return err
 	}
 	outdated, err := Outdated(ctx, store, r.At, maxOutdated)
+	if err != nil {
+		return err
+	}
 	for _, n := range outdated {
-		if err == nil {
-			err = store.SwapNote(ctx, n.Value, storage.Note{Kind: n.Kind, Key: n.Key})
-		}
-		if errors.Is(err, storage.ErrMoved) { // another server has removed it
-			err = nil
+		// Swapping in a note without a value deletes the note. ErrMoved means that another server has deleted it first.
+		err := store.SwapNote(ctx, n.Value, storage.Note{Kind: n.Kind, Key: n.Key})
+		if err != nil && !errors.Is(err, storage.ErrMoved) {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // Outdated returns up to limit notes that should be deleted, oldest first. A note is outdated if it is older than Keep,
@@ -118,7 +121,12 @@ func Outdated(ctx context.Context, store Store, now time.Time, limit int) ([]sto
 	}
 	oldest := key(now.Add(-Keep), "", "")
 	end := 0
-	for end < min(limit, len(notes)) && (notes[end].Key < oldest || len(notes)-end >= maxRecords) {
+	for end < min(limit, len(notes)) {
+		expired := notes[end].Key < oldest
+		logIsFull := len(notes)-end >= maxRecords
+		if !expired && !logIsFull {
+			break
+		}
 		end++
 	}
 	return notes[:end], nil

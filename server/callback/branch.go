@@ -52,13 +52,16 @@ func (s *stored) encode() (string, error) {
 	var text strings.Builder
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(data)
-	if err == nil && !json.Valid([]byte(text.String())) {
+	if err := encoder.Encode(data); err != nil {
+		return strings.TrimSpace(text.String()), err
+	}
+	encoded := strings.TrimSpace(text.String())
+	if !json.Valid([]byte(encoded)) {
 		// The decoder rejects JSON that is nested too deeply. The branch could then not be called, and its headers
 		// could not be hidden when it is displayed.
-		err = errors.New("body is nested too deeply")
+		return encoded, errors.New("body is nested too deeply")
 	}
-	return strings.TrimSpace(text.String()), err
+	return encoded, nil
 }
 
 // decode parses the application data of a branch, with or without the withHeaders wrapper.
@@ -81,24 +84,31 @@ func (c *Client) Registration(x string, b *operator.NewBranch) (*protocol.Branch
 	if err != nil {
 		return nil, fmt.Errorf("headers: %w", err)
 	}
-	data := stored{b.Confirm, b.Cancel, b.Body, slices.Sorted(maps.Keys(headers)), headers}
-	switch {
-	case !utf8.Valid(b.Body):
+	if !utf8.Valid(b.Body) {
 		return nil, errors.New("body is not UTF-8")
-	case b.Compensate != "" && b.Confirm == "" && b.Cancel == "":
-		m.Type = protocol.TypeSagaAnnotation
-		data.Cancel = b.Compensate
-	case b.Compensate != "" || b.Confirm == "" || b.Cancel == "":
+	}
+
+	data := stored{Confirm: b.Confirm, Cancel: b.Cancel, Body: b.Body, HeaderNames: slices.Sorted(maps.Keys(headers)), Headers: headers}
+	isTCC := b.Compensate == "" && b.Confirm != "" && b.Cancel != ""
+	isCompensable := b.Compensate != "" && b.Confirm == "" && b.Cancel == ""
+	if !isTCC && !isCompensable {
 		return nil, errors.New("a branch has either confirm and cancel, or compensate")
 	}
-	for _, field := range [][2]string{{"confirm", b.Confirm}, {"cancel", b.Cancel}, {"compensate", b.Compensate}} {
-		if field[1] == "" {
+	if isCompensable {
+		m.Type = protocol.TypeSagaAnnotation
+		data.Cancel = b.Compensate
+	}
+
+	fields := []struct{ name, url string }{{"confirm", b.Confirm}, {"cancel", b.Cancel}, {"compensate", b.Compensate}}
+	for _, field := range fields {
+		if field.url == "" {
 			continue
 		}
-		if err := c.allow.Check(field[1]); err != nil {
-			return nil, fmt.Errorf("%s: %w", field[0], err)
+		if err := c.allow.Check(field.url); err != nil {
+			return nil, fmt.Errorf("%s: %w", field.name, err)
 		}
 	}
+
 	// The coordinator queues phase-two requests per resource. The resource id includes the host, so that a slow
 	// participant cannot fill the queue of another participant.
 	u, _ := url.Parse(data.Cancel) // the URL was validated above

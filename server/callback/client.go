@@ -78,10 +78,18 @@ type operation struct {
 }
 
 var (
-	confirmOp = operation{"confirm", protocol.BranchPhaseTwoCommitted,
-		protocol.BranchPhaseTwoCommitFailedRetryable, protocol.BranchPhaseTwoCommitFailedUnretryable}
-	cancelOp = operation{"cancel", protocol.BranchPhaseTwoRollbacked,
-		protocol.BranchPhaseTwoRollbackFailedRetryable, protocol.BranchPhaseTwoRollbackFailedUnretryable}
+	confirmOp = operation{
+		name:    "confirm",
+		done:    protocol.BranchPhaseTwoCommitted,
+		retry:   protocol.BranchPhaseTwoCommitFailedRetryable,
+		refused: protocol.BranchPhaseTwoCommitFailedUnretryable,
+	}
+	cancelOp = operation{
+		name:    "cancel",
+		done:    protocol.BranchPhaseTwoRollbacked,
+		retry:   protocol.BranchPhaseTwoRollbackFailedRetryable,
+		refused: protocol.BranchPhaseTwoRollbackFailedUnretryable,
+	}
 )
 
 // end calls the participant, and converts the result into the reply that a resource manager would send.

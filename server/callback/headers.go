@@ -30,7 +30,8 @@ func checkHeaders(given map[string]string) (map[string]string, error) {
 	size := 0
 	for name, value := range given {
 		name = http.CanonicalHeaderKey(name)
-		switch _, repeated := headers[name]; {
+		_, repeated := headers[name]
+		switch {
 		case !headerName.MatchString(name): // Do not quote the name: it may be a whole header line, including the value.
 			return nil, fmt.Errorf("a name of %d bytes is invalid: use 1 to 64 letters, digits and - _", len(name))
 		case reserved.MatchString(strings.ReplaceAll(name, "_", "-")): // CGI and WSGI treat _ and - alike

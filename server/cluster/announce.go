@@ -51,6 +51,11 @@ type announced struct {
 	unnamed   bool
 }
 
+// sameClient reports whether rm still has the identity with which it was announced.
+func (a *announced) sameClient(rm peers.LocalRM) bool {
+	return a.who == rm.Who && a.address == rm.Address && a.unnamed == rm.Unnamed
+}
+
 // announce sends all local resource managers to the remote node, and then every change, until the link closes or ctx is
 // canceled.
 func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
@@ -72,7 +77,8 @@ func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 				case <-conn.Done():
 					return conn.Err()
 				}
-				conn.Ask(m, withLocations(headOf(rm), rm, m), announceTimeout, func(r rpc.Response, err error) {
+				head := withLocations(headOf(rm), rm, m)
+				conn.Ask(m, head, announceTimeout, func(r rpc.Response, err error) {
 					<-window
 					a.answered(conn, m, r, err)
 				})
@@ -142,7 +148,9 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	number := rm.Channel.Number()
 	before := a.announced[number]
 	var news []protocol.Message
-	if before != nil && (rm.Gone || before.who != rm.Who || before.address != rm.Address || before.unnamed != rm.Unnamed) {
+
+	// Withdraw the resource manager if it has left, or if it must be announced again with a new identity.
+	if before != nil && (rm.Gone || !before.sameClient(rm)) {
 		news = append(news, &protocol.UnregisterRM{Identity: before.who})
 		delete(a.announced, number)
 		before = nil
@@ -157,9 +165,12 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 		known = before.resources
 		current = slices.DeleteFunc(slices.Clone(known), func(id string) bool { return before.locations[id] != rm.Locations[id] })
 	}
-	a.announced[number] = &announced{rm.Channel, rm.Who, rm.Address, rm.Resources, rm.Locations, rm.Unnamed}
+	a.announced[number] = &announced{
+		channel: rm.Channel, who: rm.Who, address: rm.Address, resources: rm.Resources, locations: rm.Locations, unnamed: rm.Unnamed,
+	}
 	added := difference(rm.Resources, current)
 	removed := difference(known, rm.Resources)
+
 	for part := range slices.Chunk(removed, announceMax) {
 		news = append(news, &protocol.UnregisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
 	}
@@ -186,13 +197,16 @@ func difference(a, b []string) []string {
 func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	undelivered := noOutcome(r.Message)
 	channel, err := ext.ParseChannel(r.Head)
-	if err == nil && undelivered == nil {
-		err = fmt.Errorf("another node sent a message that is not an order: %T", r.Message)
-	}
 	if err != nil {
 		conn.Close(err)
 		return
 	}
+	if undelivered == nil {
+		conn.Close(fmt.Errorf("another node sent a message that is not an order: %T", r.Message))
+		return
+	}
+
+	// reply sends a response to the remote node. head is nil if m is the client's own response.
 	reply := func(m protocol.Message, head map[string]string) {
 		err := conn.Reply(r, m, head)
 		if err != nil && head == nil && !errors.Is(err, rpc.ErrClosed) {

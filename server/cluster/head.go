@@ -24,7 +24,10 @@ func (c callers) of(head map[string]string) coordinator.Caller {
 	if len(c) >= maxCallers {
 		clear(c)
 	}
-	key.ClientID, key.Group = strings.Clone(key.ClientID), strings.Clone(key.Group)
+
+	// Copy the strings, because the cache outlives the request.
+	key.ClientID = strings.Clone(key.ClientID)
+	key.Group = strings.Clone(key.Group)
 	c[key] = coordinator.Caller{
 		ClientID: key.ClientID, ApplicationID: peers.ApplicationOf(key.ClientID), Group: key.Group, Qiao: key.Extended, OwnOnly: key.OwnOnly,
 	}

@@ -11,7 +11,8 @@ func (m *Mesh) WithoutHTTP() (refusing, unreached string) {
 		return "", m.cfg.Address
 	}
 	for address, l := range m.links {
-		switch serves := l.servesHTTP.Load(); {
+		serves := l.servesHTTP.Load()
+		switch {
 		case serves == nil:
 			unreached = address
 		case !*serves:

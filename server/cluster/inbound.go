@@ -53,7 +53,11 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		Refuse(conn, r, err)
 		return nil
 	}
-	g := &Guest{mesh: m, conn: conn, node: from, can: hello.Capabilities, callers: make(callers), channels: make(map[uint64]*peers.Channel)}
+
+	g := &Guest{
+		mesh: m, conn: conn, node: from, can: hello.Capabilities,
+		callers: make(callers), channels: make(map[uint64]*peers.Channel),
+	}
 	if g.can.Has(ext.CanKeepAlive) {
 		// Close the link if the node falls silent. Its clients will have moved to other nodes, so phase-two requests
 		// must no longer be routed through it.
@@ -134,9 +138,9 @@ func (g *Guest) Handle(r rpc.Request) {
 		g.unregister(r, m)
 	default:
 		g.mesh.stats.taken.Add(1)
-		if !g.mesh.cfg.Requests.Handle(g.callers.of(r.Head), m, r.Head, func(answer protocol.Message, head map[string]string) {
-			g.reply(r, answer, head)
-		}) {
+		reply := func(answer protocol.Message, head map[string]string) { g.reply(r, answer, head) }
+		handled := g.mesh.cfg.Requests.Handle(g.callers.of(r.Head), m, r.Head, reply)
+		if !handled {
 			g.conn.Close(fmt.Errorf("another node sent a message that is not a request to a coordinator: %T", m))
 		}
 	}
@@ -153,10 +157,11 @@ func (g *Guest) reply(r rpc.Request, m protocol.Message, head map[string]string)
 // retry the transactions that wait for these resources.
 func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	announced, err := ext.ParseChannel(r.Head)
-	var c *peers.Channel
-	if err == nil {
-		c, err = g.channel(announced.Number, announced.Address)
+	if err != nil {
+		g.conn.Close(err)
+		return
 	}
+	c, err := g.channel(announced.Number, announced.Address)
 	if err != nil {
 		g.conn.Close(err)
 		return
@@ -164,11 +169,9 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	if c == nil {
 		return // the link has ended
 	}
+
 	c.SetCapabilities(announced.Capabilities)
-	added, err := c.RegisterRM(&m.Identity, m.ResourceIDs, false)
-	if announced.Unnamed && err == nil {
-		err = c.RegisterUnnamed(&m.Identity)
-	}
+	added, err := registerResources(c, m, announced.Unnamed)
 	result := protocol.Result{Code: protocol.ResultSuccess}
 	if err != nil {
 		result = protocol.Result{Code: protocol.ResultFailed, Message: err.Error()}
@@ -185,6 +188,19 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	}
 }
 
+// registerResources registers the resources in m on channel c, and returns the resources that are new. If unnamed is
+// true, it also registers the client as a resource manager that does not name its resources.
+func registerResources(c *peers.Channel, m *protocol.RegisterRM, unnamed bool) (added []string, err error) {
+	added, err = c.RegisterRM(&m.Identity, m.ResourceIDs, false)
+	if err != nil {
+		return added, err
+	}
+	if unnamed {
+		return added, c.RegisterUnnamed(&m.Identity)
+	}
+	return added, nil
+}
+
 // channel returns the channel with the given number, and creates it if necessary. It returns nil after Close.
 func (g *Guest) channel(number uint64, address netip.AddrPort) (*peers.Channel, error) {
 	g.mu.Lock()
@@ -198,7 +214,8 @@ func (g *Guest) channel(number uint64, address netip.AddrPort) (*peers.Channel, 
 	if len(g.channels) >= maxRemote {
 		return nil, fmt.Errorf("node %s announces more than %d resource managers", g.node, maxRemote)
 	}
-	c := g.mesh.cfg.Peers.OpenRemote(g.node, &remoteRoute{g, ext.Channel{Number: number}.Head()}, address)
+	route := &remoteRoute{guest: g, head: ext.Channel{Number: number}.Head()}
+	c := g.mesh.cfg.Peers.OpenRemote(g.node, route, address)
 	g.channels[number] = c
 	return c, nil
 }
@@ -239,16 +256,27 @@ func (w *remoteRoute) Go(m protocol.Message, timeout time.Duration, done func(pr
 	g := w.guest
 	g.mesh.stats.relayed.Add(1)
 	g.conn.Ask(m, w.head, timeout, func(r rpc.Response, err error) {
-		if lost, ok := ext.ParseUndelivered(r.Head); ok && err == nil {
-			err = errors.New(lost.Reason)
-			if lost.Gone {
-				err = fmt.Errorf("%w: %s", peers.ErrEnded, lost.Reason)
-			}
-		}
+		answer, err := relayedResponse(r, err)
 		if err != nil {
 			done(nil, fmt.Errorf("by way of node %s: %w", g.node, err))
 			return
 		}
-		done(r.Message, nil)
+		done(answer, nil)
 	})
+}
+
+// relayedResponse returns the resource manager's response to a relayed phase-two request. It returns an error
+// if the link has failed (linkErr), or if the other node reports that it could not deliver the request.
+func relayedResponse(r rpc.Response, linkErr error) (protocol.Message, error) {
+	if linkErr != nil {
+		return nil, linkErr
+	}
+	undelivered, ok := ext.ParseUndelivered(r.Head)
+	if !ok {
+		return r.Message, nil
+	}
+	if undelivered.Gone {
+		return nil, fmt.Errorf("%w: %s", peers.ErrEnded, undelivered.Reason)
+	}
+	return nil, errors.New(undelivered.Reason)
 }

@@ -28,8 +28,12 @@ func (m *Mesh) MissesKeepAlives() bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for _, node := range nodes {
+		if node.Address == m.cfg.Address {
+			continue
+		}
 		g := m.guests[node.Address]
-		if node.Address != m.cfg.Address && (g == nil || !g.can.Has(ext.CanKeepAlive) || g.conn.Unheard() >= suspectAfter) {
+		relaysKeepAlives := g != nil && g.can.Has(ext.CanKeepAlive)
+		if !relaysKeepAlives || g.conn.Unheard() >= suspectAfter {
 			return true
 		}
 	}

@@ -48,7 +48,7 @@ func (l *link) run(ctx context.Context) {
 	logger := l.mesh.cfg.Logger.With("node", l.address)
 	told := false // whether the current outage has been logged
 	for attempt := 0; ; attempt++ {
-		up := time.Time{}
+		var up time.Time // zero unless this attempt connects
 		err := l.serve(ctx, func() {
 			up = time.Now()
 			told = false

@@ -162,7 +162,8 @@ func (m *Mesh) Stats() Stats {
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	s.Nodes, s.Guests = len(m.links), len(m.guests)
+	s.Nodes = len(m.links)
+	s.Guests = len(m.guests)
 	for _, l := range m.links {
 		if l.conn.Load() != nil {
 			s.Links++

@@ -64,8 +64,11 @@ func (c *Centre) Place() (Place, error) {
 			err = fmt.Errorf("%s is unknown: want %s after the question mark", name, strings.Join(placeParameters[system], " and "))
 		}
 	}
+
+	// A malformed address takes precedence over an error in the query.
+	knownSystem := slices.Contains([]string{"zookeeper", "etcd", "nacos", "consul", "apollo", "file"}, system)
 	switch {
-	case !ok || unescaped != nil || !slices.Contains([]string{"zookeeper", "etcd", "nacos", "consul", "apollo", "file"}, system):
+	case !ok || unescaped != nil || !knownSystem:
 		err = errors.New("want zookeeper://host:port, etcd://host:port, nacos://host:port, consul://host:port, apollo://host:port or file:///path")
 	case system == "file" && (hosts != "" || document == ""):
 		err = errors.New("want file:///path/of/seata.properties")
@@ -102,7 +105,8 @@ func (c *Centre) validate() error {
 	if secret != "" && c.Username != "" {
 		return fmt.Errorf("config.username is not for %s in config.password-file alone", secret)
 	}
-	if secret == "" && (c.Username == "") != (c.PasswordFile == "") {
+	onlyOneGiven := (c.Username == "") != (c.PasswordFile == "")
+	if secret == "" && onlyOneGiven {
 		return errors.New("config.username and config.password-file belong together: give both or neither")
 	}
 	return c.Secure.validate("config")

@@ -37,7 +37,8 @@ func (c *Cluster) List() ([]ClusterNode, error) {
 	var all []ClusterNode
 	for part := range strings.SplitSeq(c.Nodes, ",") {
 		name, address, ok := strings.Cut(strings.TrimSpace(part), "=")
-		if _, _, err := net.SplitHostPort(address); !ok || name == "" || err != nil {
+		_, _, addressErr := net.SplitHostPort(address)
+		if !ok || name == "" || addressErr != nil {
 			return nil, fmt.Errorf("cluster.nodes: %q: want name=host:port", part)
 		}
 		all = append(all, ClusterNode{name, address})
@@ -96,21 +97,25 @@ type Network struct {
 // (Kubernetes). The node then listens on all interfaces, with a warning.
 func (n ClusterNode) listen(nodes []ClusterNode, network Network) (address, warning string) {
 	host, port, _ := net.SplitHostPort(n.Address) // List has validated the address
-	_, notIP := netip.ParseAddr(host)
+	_, parseErr := netip.ParseAddr(host)
+	hostIsIP := parseErr == nil
 	elsewhere := func(other ClusterNode) bool {
 		otherHost, _, _ := net.SplitHostPort(other.Address)
 		return otherHost != host
 	}
-	if notIP == nil || isLoopback(host) || !slices.ContainsFunc(nodes, elsewhere) {
+	if hostIsIP || isLoopback(host) || !slices.ContainsFunc(nodes, elsewhere) {
 		return n.Address, ""
 	}
+
 	found, err := network.Lookup(host)
 	cards, _ := network.Cards() // after an error, no address counts as local
 	for _, ip := range found {
-		if at := net.JoinHostPort(ip.Unmap().String(), port); !ip.Unmap().IsLoopback() && isHere(at, cards) {
-			return at, ""
+		local := net.JoinHostPort(ip.Unmap().String(), port)
+		if !ip.Unmap().IsLoopback() && isHere(local, cards) {
+			return local, ""
 		}
 	}
+
 	means := fmt.Sprint(found)
 	if err != nil {
 		means = err.Error()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -223,7 +224,8 @@ func (c *Config) Validate() error {
 		"read-idle-timeout %v: want at least 1s, or 0 for never; clients send a heartbeat every 5 to 10 seconds", c.ReadIdleTimeout)
 	bad(c.UndoSaveDays < 1 || c.UndoSaveDays > 32767, "undo.save-days %d: want 1 to 32767", c.UndoSaveDays)
 	errs = append(errs, c.validateRegistry(), c.validateGroups(), c.History.validate())
-	for _, d := range []struct {
+
+	durations := []struct {
 		key   string
 		value time.Duration
 	}{
@@ -234,7 +236,8 @@ func (c *Config) Validate() error {
 		{"retry-max", c.RetryMax},
 		{"xa-not-found-grace", c.XANotFoundGrace},
 		{"undo.delete-period", c.UndoDeletePeriod},
-	} {
+	}
+	for _, d := range durations {
 		bad(d.value < time.Millisecond, "%s %v: want at least 1ms", d.key, d.value)
 	}
 	bad(c.Retention != 0 && c.Retention < time.Millisecond, "retention %v: want at least 1ms, or 0 for as long as suits the store", c.Retention)
@@ -263,15 +266,22 @@ func (c *Config) Kept() time.Duration {
 
 // validateStore checks the store settings. The store itself checks the syntax of the URL.
 func (c *Config) validateStore() error {
-	switch db := c.DB; {
+	switch {
 	case strings.EqualFold(c.StoreMode, "redis"):
 		return c.Redis.validate()
 	case strings.EqualFold(c.StoreMode, "raft"):
-		if db.URL != "" {
+		if c.DB.URL != "" {
 			return errors.New("store.db.url is set, but store.mode is raft; write db to keep transactions in the database")
 		}
-	case !strings.EqualFold(c.StoreMode, "db"):
-		return fmt.Errorf("store.mode %q: want raft, the embedded log, db or redis; this release knows no other store", c.StoreMode)
+		return nil
+	case strings.EqualFold(c.StoreMode, "db"):
+		return c.DB.validate()
+	}
+	return fmt.Errorf("store.mode %q: want raft, the embedded log, db or redis; this release knows no other store", c.StoreMode)
+}
+
+func (db *DB) validate() error {
+	switch {
 	case !oneOf(strings.ToLower(db.Type), "mysql", "mariadb", "postgresql"):
 		return fmt.Errorf("store.db.type %q: want mysql, mariadb or postgresql", db.Type)
 	case db.URL == "":
@@ -309,7 +319,8 @@ func isLoopback(host string) bool {
 // validateGroups checks that Namespace and NamingCluster fit into a row of Seata's vgroup_table, which stores the
 // mapping of transaction groups.
 func (c *Config) validateGroups() error {
-	for key, value := range map[string]string{"registry.namingserver.namespace": c.Namespace, "registry.namingserver.cluster": c.NamingCluster} {
+	settings := map[string]string{"registry.namingserver.namespace": c.Namespace, "registry.namingserver.cluster": c.NamingCluster}
+	for key, value := range settings {
 		if value == "" || len(value) > 255 || strings.ContainsFunc(value, unicode.IsControl) {
 			return fmt.Errorf("%s %q: want a name of at most 255 characters", key, value)
 		}
@@ -318,10 +329,5 @@ func (c *Config) validateGroups() error {
 }
 
 func oneOf(value string, allowed ...string) bool {
-	for _, a := range allowed {
-		if value == a {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(allowed, value)
 }

@@ -85,7 +85,8 @@ const maxSettingBytes = 1 << 20
 
 // checkSize returns an error if content is larger than maxSettingBytes, not counting comment lines.
 func checkSize(content []byte) error {
-	size, number := 0, 0
+	size := 0
+	number := 0
 	for line := range bytes.Lines(content) {
 		number++
 		line = bytes.TrimSpace(line)
@@ -104,15 +105,21 @@ func checkSize(content []byte) error {
 func parseFile(content []byte) ([]fileEntry, error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(content))
 	var document yaml.Node
-	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+	err := decoder.Decode(&document)
+	if errors.Is(err, io.EOF) {
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
+
+	// The file must end after the first document.
 	var second yaml.Node
-	if err := decoder.Decode(&second); err == nil {
+	err = decoder.Decode(&second)
+	if err == nil {
 		return nil, fmt.Errorf("line %d: the file has more than one YAML document; want one", second.Line)
-	} else if !errors.Is(err, io.EOF) {
+	}
+	if !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	return flatten(nil, "", document.Content[0], 0)

@@ -34,7 +34,8 @@ func (h *HTTP) settings() []Setting {
 }
 
 func (h *HTTP) validate() error {
-	switch _, err := allowlist.Parse(h.Allow); {
+	_, err := allowlist.Parse(h.Allow)
+	switch {
 	case err != nil:
 		return fmt.Errorf("http.allow: %w", err)
 	case h.Allow != "" && h.SecretFile == "":

@@ -82,12 +82,16 @@ func Load(src Sources) (*Loaded, error) {
 	if err := errors.Join(l.takeEnvironment(env, settings), l.takeFlags(src.Flags, settings)); err != nil {
 		return nil, err
 	}
+
+	// The interpretation of Seata's server.port matters only if that key still determines the listen address.
 	if l.assumed != "" && l.origin["listen"] == l.assumedAt {
 		l.Warnings = append(l.Warnings, l.assumed)
 		if l.consolePort != 0 && l.origin[secondPort] == "" {
-			l.SecondPort, l.origin[secondPort] = l.consolePort, l.assumedAt
+			l.SecondPort = l.consolePort
+			l.origin[secondPort] = l.assumedAt
 		}
 	}
+
 	if err := l.Validate(); err != nil {
 		return nil, err
 	}
@@ -155,15 +159,20 @@ var portOfService = regexp.MustCompile(`_PORT_\d+_(TCP|UDP|SCTP)`)
 // ofKubernetes reports whether a variable looks as if Kubernetes has set it. Every pod gets variables for each service,
 // so a service named qiao produces variables with the prefix QIAO_.
 func ofKubernetes(name, value string) bool {
-	return strings.HasSuffix(name, "_SERVICE_HOST") || strings.Contains(name, "_SERVICE_PORT") || portOfService.MatchString(name) ||
-		strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
+	describesService := strings.HasSuffix(name, "_SERVICE_HOST") || strings.Contains(name, "_SERVICE_PORT")
+	isPortURL := strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://") // such as QIAO_PORT=tcp://10.0.0.1:8091
+	return describesService || isPortURL || portOfService.MatchString(name)
 }
 
 // unquoted removes the quotes that Docker's --env-file leaves around a value.
 func unquoted(value string) string {
 	value = strings.TrimSpace(value)
-	if n := len(value); n >= 2 && value[0] == value[n-1] && (value[0] == '"' || value[0] == '\'') {
-		return value[1 : n-1]
+	if len(value) < 2 {
+		return value
+	}
+	first, last := value[0], value[len(value)-1]
+	if first == last && (first == '"' || first == '\'') {
+		return value[1 : len(value)-1]
 	}
 	return value
 }

@@ -106,38 +106,49 @@ func (v waitReplicasValue) String() string {
 
 func (v waitReplicasValue) Type() string { return "int|all" }
 
-func (r *Redis) validate() error {
-	hosts := func(key, list string) error {
-		for _, address := range Hosts(list) {
-			host, port, err := net.SplitHostPort(address)
-			if _, bad := strconv.ParseUint(port, 10, 16); err != nil || bad != nil || host == "" {
-				return fmt.Errorf("%s: %q: want host:port", key, address)
-			}
+// validateHosts checks that list, the value of the setting key, is a non-empty list of host:port.
+func validateHosts(key, list string) error {
+	for _, address := range Hosts(list) {
+		host, port, splitErr := net.SplitHostPort(address)
+		_, portErr := strconv.ParseUint(port, 10, 16)
+		if splitErr != nil || portErr != nil || host == "" {
+			return fmt.Errorf("%s: %q: want host:port", key, address)
 		}
-		if list == "" {
-			return fmt.Errorf("%s is missing: want host:port, with commas between several", key)
+	}
+	if list == "" {
+		return fmt.Errorf("%s is missing: want host:port, with commas between several", key)
+	}
+	return nil
+}
+
+// validateMode checks Mode, and the settings that this mode requires.
+func (r *Redis) validateMode() error {
+	switch strings.ToLower(r.Mode) {
+	case "single":
+		if r.Host == "" || r.Port < 1 || r.Port > 65535 {
+			return fmt.Errorf("store.redis.single.host %q and store.redis.single.port %d: want a host, and a port of 1 to 65535", r.Host, r.Port)
 		}
 		return nil
+	case "sentinel":
+		if r.MasterName == "" {
+			return errors.New("store.redis.sentinel.master-name is missing: it is the name that the sentinels give the primary")
+		}
+		return validateHosts("store.redis.sentinel.sentinel-hosts", r.SentinelHosts)
+	case "cluster":
+		if r.Database != 0 {
+			return fmt.Errorf("store.redis.database %d: a cluster has only 0", r.Database)
+		}
+		if r.HashTag == "" || strings.ContainsAny(r.HashTag, "{}") {
+			return fmt.Errorf("store.redis.cluster.hash-tag %q: want a word without braces", r.HashTag)
+		}
+		return validateHosts("store.redis.cluster.nodes", r.ClusterNodes)
 	}
-	switch mode := strings.ToLower(r.Mode); {
-	case !oneOf(mode, "single", "sentinel", "cluster"):
-		return fmt.Errorf("store.redis.mode %q: want single, sentinel or cluster", r.Mode)
-	case mode == "single" && (r.Host == "" || r.Port < 1 || r.Port > 65535):
-		return fmt.Errorf("store.redis.single.host %q and store.redis.single.port %d: want a host, and a port of 1 to 65535", r.Host, r.Port)
-	case mode == "sentinel" && r.MasterName == "":
-		return errors.New("store.redis.sentinel.master-name is missing: it is the name that the sentinels give the primary")
-	case mode == "sentinel":
-		if err := hosts("store.redis.sentinel.sentinel-hosts", r.SentinelHosts); err != nil {
-			return err
-		}
-	case mode == "cluster" && r.Database != 0:
-		return fmt.Errorf("store.redis.database %d: a cluster has only 0", r.Database)
-	case mode == "cluster" && (r.HashTag == "" || strings.ContainsAny(r.HashTag, "{}")):
-		return fmt.Errorf("store.redis.cluster.hash-tag %q: want a word without braces", r.HashTag)
-	case mode == "cluster":
-		if err := hosts("store.redis.cluster.nodes", r.ClusterNodes); err != nil {
-			return err
-		}
+	return fmt.Errorf("store.redis.mode %q: want single, sentinel or cluster", r.Mode)
+}
+
+func (r *Redis) validate() error {
+	if err := r.validateMode(); err != nil {
+		return err
 	}
 	switch {
 	case r.Database < 0:

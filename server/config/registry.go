@@ -88,7 +88,9 @@ func (c *Config) validateRegistry() error {
 	}
 	// The types file and raft need no settings. Every server responds to clients that use Seata's raft registry.
 	known := strings.EqualFold(c.RegistryType, "file") || strings.EqualFold(c.RegistryType, "raft")
-	for _, r := range []struct{ kind, section, address, form, user, password string }{
+
+	// section is the registry's part of the setting keys, and addressExample shows the form of its address.
+	registries := []struct{ kind, section, address, addressExample, user, password string }{
 		{"etcd3", "etcd3", c.Etcd.ServerAddr, "http://host:port", c.Etcd.Username, c.Etcd.PasswordFile},
 		{"zk", "zk", c.ZooKeeper.ServerAddr, "host:port", c.ZooKeeper.Username, c.ZooKeeper.PasswordFile},
 		{"redis", "redis", c.RedisRegistry.ServerAddr, "host:port", "", ""}, // Redis allows a password without a user.
@@ -96,7 +98,8 @@ func (c *Config) validateRegistry() error {
 		{"consul", "consul", c.Consul.ServerAddr, "host:port", "", ""},
 		{"eureka", "eureka", c.Eureka.ServiceURL, "http://host:8761/eureka", c.Eureka.Username, c.Eureka.PasswordFile},
 		{"seata", "namingserver", c.NamingServer.ServerAddr, "host:port", c.NamingServer.Username, c.NamingServer.PasswordFile},
-	} {
+	}
+	for _, r := range registries {
 		key := r.section + ".server-addr"
 		if r.kind == "eureka" {
 			key = "eureka.service-url"
@@ -110,7 +113,7 @@ func (c *Config) validateRegistry() error {
 		known = true
 		switch {
 		case r.address == "":
-			return fmt.Errorf("registry.%s is missing: it says where the registry is, as %s", key, r.form)
+			return fmt.Errorf("registry.%s is missing: it says where the registry is, as %s", key, r.addressExample)
 		case (r.user == "") != (r.password == ""):
 			return fmt.Errorf("registry.%s.username and registry.%s.password-file: give both or neither", r.section, r.section)
 		}
@@ -122,6 +125,12 @@ func (c *Config) validateRegistry() error {
 	case (c.Etcd.CertFile == "") != (c.Etcd.KeyFile == ""):
 		return errors.New("registry.etcd3.cert-file and registry.etcd3.key-file: give both or neither")
 	}
-	return errors.Join(c.ZooKeeper.Secure.validate("registry.zk"), c.RedisRegistry.Secure.validate("registry.redis"), c.Nacos.Secure.validate("registry.nacos"),
-		c.Consul.Secure.validate("registry.consul"), c.Eureka.validate(), c.NamingServer.Secure.validate("registry.namingserver"))
+	return errors.Join(
+		c.ZooKeeper.Secure.validate("registry.zk"),
+		c.RedisRegistry.Secure.validate("registry.redis"),
+		c.Nacos.Secure.validate("registry.nacos"),
+		c.Consul.Secure.validate("registry.consul"),
+		c.Eureka.validate(),
+		c.NamingServer.Secure.validate("registry.namingserver"),
+	)
 }

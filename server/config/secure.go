@@ -21,8 +21,9 @@ func (s *Secure) settings(prefix, of string) []Setting {
 }
 
 func (s *Secure) validate(prefix string) error {
+	hasFiles := s.CAFile != "" || s.CertFile != "" || s.KeyFile != ""
 	switch {
-	case !s.TLS && s.CAFile+s.CertFile+s.KeyFile != "":
+	case !s.TLS && hasFiles:
 		return fmt.Errorf("%s.ca-file, cert-file and key-file are for connections with TLS: set %[1]s.tls, too", prefix)
 	case (s.CertFile == "") != (s.KeyFile == ""):
 		return fmt.Errorf("%s.cert-file and %[1]s.key-file belong together: set both, or neither", prefix)

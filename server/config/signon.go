@@ -70,16 +70,26 @@ func (s *SignOn) validate() error {
 		}
 		return nil
 	}
-	for key, address := range map[string]string{"sign-on.issuer": s.Issuer, "sign-on.url": s.URL} {
-		if at, err := url.Parse(address); err != nil || at.Scheme != "https" && at.Scheme != "http" || at.Host == "" {
+	addresses := map[string]string{"sign-on.issuer": s.Issuer, "sign-on.url": s.URL}
+	for key, address := range addresses {
+		if !isHTTPURL(address) {
 			return fmt.Errorf("%s %q: want an address such as https://login.example.org", key, address)
 		}
 	}
 	switch {
 	case s.ClientID == "":
 		return errors.New("sign-on.client-id is missing: the OpenID Connect provider gives it to this server")
-	case s.Read+s.Operate+s.Administer == "":
+	case s.Read == "" && s.Operate == "" && s.Administer == "":
 		return errors.New("sign-on.read, sign-on.operate and sign-on.administer are empty: nobody could log in; name the groups that have these roles")
 	}
 	return nil
+}
+
+// isHTTPURL reports whether address is an http or https URL with a host.
+func isHTTPURL(address string) bool {
+	u, err := url.Parse(address)
+	if err != nil {
+		return false
+	}
+	return (u.Scheme == "https" || u.Scheme == "http") && u.Host != ""
 }

@@ -62,15 +62,21 @@ func Handler() http.Handler {
 func load() map[string]file {
 	files := map[string]file{}
 	err := fs.WalkDir(web, "web", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
+		if err != nil {
 			return err
 		}
+		if entry.IsDir() {
+			return nil
+		}
 		content, err := web.ReadFile(name)
+		if err != nil {
+			return err
+		}
 		sum := sha256.Sum256(content)
 		files[strings.TrimPrefix(name, "web/")] = file{
 			content: content, mediaType: mediaType(name), tag: `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`,
 		}
-		return err
+		return nil
 	})
 	if err != nil {
 		panic("the embedded files of the console: " + err.Error())

@@ -96,6 +96,8 @@ func (r *lockRequest) ownsBeside(ctx context.Context, held *storage.LockHeld) bo
 		return false
 	}
 	_, table, pk := held.Key.Split()
-	own := lockHeld(r.c.cfg.Store.CheckLocks(ctx, "", []storage.RowKey{storage.NewRowKey(r.resource, table, pk)}))
+	ownRow := storage.NewRowKey(r.resource, table, pk)
+	// Check with an empty XID, so that the store also reports a lock of the request's own transaction.
+	own := lockHeld(r.c.cfg.Store.CheckLocks(ctx, "", []storage.RowKey{ownRow}))
 	return own != nil && own.Holder.XID == r.XID && !own.Holder.Shared
 }

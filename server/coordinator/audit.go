@@ -39,7 +39,9 @@ func recordOf(x string, a *operator.Action, from string, d txn.Deed) storage.Not
 // AT branches, because the error text of other modes comes from the application.
 func Differences(s *storage.State) *operator.BranchDifferences {
 	for _, p := range txn.Problems(s) {
-		if b, d := s.Branch(p.Branch), rowdiff.Decode(p.Rows); b != nil && b.Type == protocol.TypeAT && d != nil {
+		b := s.Branch(p.Branch)
+		d := rowdiff.Decode(p.Rows)
+		if b != nil && b.Type == protocol.TypeAT && d != nil {
 			return &operator.BranchDifferences{Branch: b.ID, Resource: protocol.HideCredentials(b.ResourceID), Differences: *d}
 		}
 	}

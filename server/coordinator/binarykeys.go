@@ -47,21 +47,27 @@ func withBinaryKeys(from Caller, lockKey string) (key string, shared int) {
 // withoutLongestNames rebuilds key without the longest of the row names that withBinaryKeys has added to the original
 // lock key. It is used when the store rejects a name as too long.
 func withoutLongestNames(key, original string) string {
-	own := map[[2]string]bool{}
+	type rowName struct{ table, pk string }
+	own := map[rowName]bool{}
+	_ = storage.EachRow(original, func(table, pk string) error {
+		own[rowName{table, pk}] = true
+		return nil
+	})
+
 	longest := 0
-	var added [][2]string
-	_ = storage.EachRow(original, func(table, pk string) error { own[[2]string{table, pk}] = true; return nil })
+	var added []rowName
 	_ = storage.EachRow(key, func(table, pk string) error {
-		if row := [2]string{table, pk}; !own[row] {
+		if row := (rowName{table, pk}); !own[row] {
 			added = append(added, row)
 			longest = max(longest, len(pk))
 		}
 		return nil
 	})
+
 	var kept strings.Builder
 	for _, row := range added {
-		if len(row[1]) < longest {
-			kept.WriteString(row[0] + ":" + row[1] + ";")
+		if len(row.pk) < longest {
+			kept.WriteString(row.table + ":" + row.pk + ";")
 		}
 	}
 	return kept.String() + original
@@ -73,9 +79,11 @@ func arraysInHex(lockKey string, minBytes int) string {
 	var out []byte
 	done := 0
 	for _, at := range javaBytes.FindAllStringIndex(lockKey, -1) {
-		start, end := at[0]+1, at[1]
+		start := at[0] + 1 // skip the separator before the array
+		end := at[1]
 		value, ok := parseBytes(lockKey[start+1 : end-1])
-		if ok && len(value) >= minBytes && (end == len(lockKey) || strings.IndexByte(",_;", lockKey[end]) >= 0) {
+		endsColumn := end == len(lockKey) || strings.IndexByte(",_;", lockKey[end]) >= 0
+		if ok && len(value) >= minBytes && endsColumn {
 			out = append(out, lockKey[done:start]...)
 			out = hex.AppendEncode(append(out, "0x"...), value)
 			done = end
@@ -114,7 +122,8 @@ func distinctRows(lockKey string) (string, error) {
 			out.WriteByte(',')
 		}
 		out.WriteString(pk)
-		seen[[2]string{table, pk}], last = true, table
+		seen[[2]string{table, pk}] = true
+		last = table
 		return nil
 	})
 	return out.String(), err

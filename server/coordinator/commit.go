@@ -33,11 +33,12 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 	if err != nil || r.Refused != nil {
 		// Java's transaction manager reads only the status, and ignores the result code. StatusFinished makes it report
 		// an error.
-		q.reply(&protocol.GlobalCommitResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: protocol.StatusFinished},
-			c.refusal(q.qiao, q.http, r, err))
+		result := &protocol.GlobalCommitResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: protocol.StatusFinished}
+		q.reply(result, c.refusal(q.qiao, q.http, r, err))
 		return
 	}
-	head := outcomeHead(q.qiao || q.receipt, ext.Outcome{Status: r.Status, NeverCommitted: r.Status == protocol.StatusFinished && c.queue != nil})
+	neverCommitted := r.Status == protocol.StatusFinished && c.queue != nil
+	head := outcomeHead(q.qiao || q.receipt, ext.Outcome{Status: r.Status, NeverCommitted: neverCommitted})
 	if q.receipt {
 		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call}.Head())
 	}

@@ -41,7 +41,8 @@ func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, hea
 	answerHere := func() { c.query(func(ctx context.Context) { reply(q.answer(ctx)) }) }
 	// Forward a waiting query to the arbiter. Only the arbiter knows which transactions wait for the client, and can
 	// detect a deadlock.
-	if q.waits() && c.sharesStore() && c.cfg.Arbiter != nil && !ext.IsForwarded(head) {
+	hasArbiter := c.sharesStore() && c.cfg.Arbiter != nil
+	if q.waits() && hasArbiter && !ext.IsForwarded(head) {
 		forwarded := c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
 			if err == nil && ext.OpCheckDecided.Confirmed(got) {
 				reply(answer, got)
@@ -126,7 +127,10 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 		changed, known := changedBy[held.Holder.XID]
 		if !known {
 			s, err := q.c.cfg.Store.Load(ctx, held.Holder.XID)
-			if err != nil || visible(s.Branch(held.Holder.BranchID)) {
+			if err != nil {
+				return false
+			}
+			if visible(s.Branch(held.Holder.BranchID)) {
 				return false
 			}
 			for i := range s.Branches {
@@ -139,7 +143,9 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 			changedBy[held.Holder.XID] = changed
 		}
 		_, table, pk := held.Key.Split()
-		_, found := slices.BinarySearchFunc(changed, rowHash(table, pk), func(row, want uint64) int { return cmp.Compare(row&^sharedBit, want) })
+		_, found := slices.BinarySearchFunc(changed, rowHash(table, pk), func(row, want uint64) int {
+			return cmp.Compare(row&^sharedBit, want)
+		})
 		return !found
 	}
 }

@@ -51,7 +51,8 @@ func (d *dirtyRows) init(now time.Time) {
 // before the Batch is submitted, so that a reader that finds a row unlocked also finds the record.
 func (d *dirtyRows) noteRelease(was, next *storage.State, clock func() time.Time) {
 	var rows []uint64
-	if commits := txn.Status(was) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next)); commits {
+	commits := txn.Status(was) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next))
+	if commits {
 		rows = rewrittenRows(was)
 	} else {
 		for b := range releasedBranches(was, next) {
@@ -100,7 +101,10 @@ func releasedBranches(was, next *storage.State) iter.Seq[*storage.Branch] {
 			b := &was.Branches[i]
 			// A rollback removes branches from the end, so the remaining branches keep their indexes.
 			keeps := i < len(next.Branches) && next.Branches[i].ID == b.ID && next.Branches[i].Locked
-			if b.Locked && !keeps && !ext.LocksOnly(b.ApplicationData) && !yield(b) {
+			if !b.Locked || keeps || ext.LocksOnly(b.ApplicationData) {
+				continue
+			}
+			if !yield(b) {
 				return
 			}
 		}
@@ -119,7 +123,8 @@ func rewrittenRows(s *storage.State) (rewritten []uint64) {
 	}
 	slices.Sort(rows)
 	for i := 1; i < len(rows); i++ {
-		if rows[i]|sharedBit == rows[i-1]|sharedBit {
+		sameRow := rows[i]|sharedBit == rows[i-1]|sharedBit
+		if sameRow {
 			rewritten = append(rewritten, rows[i-1]) // the exclusive hash sorts first, so it is preferred
 		}
 	}

@@ -41,7 +41,8 @@ func (c *Coordinator) logStoreFailure(message string, err error, more ...any) {
 	if c.cfg.Leads && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrLeadLost)) {
 		return // This node has lost the leadership, which the store reports itself.
 	}
-	d, now := &c.due, c.cfg.Clock()
+	d := &c.due
+	now := c.cfg.Clock()
 	d.mu.Lock()
 	d.troubled = now
 	if !d.alarm.Ring(now) {
@@ -110,7 +111,8 @@ func (c *Coordinator) Resume(ctx context.Context) error {
 			found++
 		}
 		c.rememberDatabases(&s)
-		if txn.InPhaseTwo(s.Global.Status) && (c.cfg.Sole || c.cfg.Leads || strings.HasPrefix(s.XID, c.cfg.Address+":")) {
+		resumesHere := c.cfg.Sole || c.cfg.Leads || strings.HasPrefix(s.XID, c.cfg.Address+":")
+		if txn.InPhaseTwo(s.Global.Status) && resumesHere {
 			d.mu.Lock()
 			d.forced = append(d.forced, s.XID)
 			d.mu.Unlock()

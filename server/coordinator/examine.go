@@ -50,7 +50,9 @@ func (c *Coordinator) examineParked(ctx context.Context, s *storage.State, b *st
 		// AT and XA need no inquiry, because the database lets only one caller end the branch.
 		r = c.inquire(s, b)
 	}
-	if now, err := c.cfg.Store.Load(ctx, s.XID); err != nil || now.Revision != s.Revision {
+	now, err := c.cfg.Store.Load(ctx, s.XID)
+	mayHaveChanged := err != nil || now.Revision != s.Revision
+	if mayHaveChanged {
 		r.Busy = true
 	}
 	return r
@@ -133,7 +135,11 @@ func (c *Coordinator) awaitsAnswers(x string) bool {
 	s := c.shard(x)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.rounds[x] > 0 || s.lanes[x] != nil && s.lanes[x].running
+	if s.rounds[x] > 0 {
+		return true
+	}
+	l := s.lanes[x]
+	return l != nil && l.running
 }
 
 // othersMayAwaitAnswers reports whether another node on a shared store may still be waiting for responses to a round
@@ -146,7 +152,10 @@ func (c *Coordinator) othersMayAwaitAnswers(ctx context.Context, s *storage.Stat
 		return false
 	}
 	records, err := audit.List(ctx, notes, s.XID)
-	return err != nil || slices.ContainsFunc(records, func(r operator.Record) bool {
+	if err != nil {
+		return true // A recent stop cannot be ruled out.
+	}
+	return slices.ContainsFunc(records, func(r operator.Record) bool {
 		return r.Kind == operator.Stop && c.nowMillis()-r.At.UnixMilli() < c.cfg.Current.Load().AnswerMillis
 	})
 }

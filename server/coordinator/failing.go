@@ -41,7 +41,8 @@ const (
 
 // trackFailure adds the transaction to c.failing, or removes it. s is its state after a Batch of this node.
 func (c *Coordinator) trackFailure(x string, s *storage.State) {
-	f, since := &c.failing, txn.FailingSince(s)
+	f := &c.failing
+	since := txn.FailingSince(s)
 	if since == 0 && f.size.Load() == 0 {
 		return
 	}

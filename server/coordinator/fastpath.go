@@ -75,7 +75,11 @@ func (f *fastPath) updateRow(row storage.RowKey, update func(rowUse) rowUse) row
 
 // countQueued adds n to the number of queued requests for a row. It returns the row's owner on the fast path, or nil.
 func (f *fastPath) countQueued(row storage.RowKey, n int) *lockRequest {
-	return f.updateRow(row, func(use rowUse) rowUse { return rowUse{use.owner, use.queued + n} }).owner
+	updated := f.updateRow(row, func(use rowUse) rowUse {
+		use.queued += n
+		return use
+	})
+	return updated.owner
 }
 
 // dequeued updates the row counts after a waiter has left the lock queue.

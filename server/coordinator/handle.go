@@ -43,7 +43,10 @@ func (from *Caller) decides() string {
 // distinguishes a request that had no effect from a request that may have been written. Qiao's clients (qiao is
 // Caller.Qiao) and nodes that forward to a leader use it to decide whether to retry.
 func (c *Coordinator) failure(qiao bool, err error) map[string]string {
-	if err == nil || !qiao && !c.cfg.Leads {
+	if err == nil {
+		return nil
+	}
+	if !qiao && !c.cfg.Leads {
 		return nil
 	}
 	done := protocol.MaybeWritten
@@ -160,10 +163,14 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 	}
 	labels = withXIDLabel(labels, storage.LabelRetryOf, more.RetryOf)
 	labels = withXIDLabel(labels, storage.LabelInside, more.Inside)
-	b := &beginRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), checked: more.Checked, long: long, asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
-		XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
-		Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, key),
-	}}
+
+	b := &beginRequest{
+		c: c, qiao: from.Qiao, http: from.overHTTP(), checked: more.Checked, long: long, asked: c.cfg.Clock(), reply: reply,
+		event: txn.Begin{
+			XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
+			Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, key),
+		},
+	}
 	if more.KeepAlive {
 		b.lease = new(from.lease())
 	}
@@ -221,7 +228,9 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 }
 
 func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, more ext.Rollback, reply Replier) {
-	qiao, http := from.Qiao, from.overHTTP()
+	qiao := from.Qiao
+	http := from.overHTTP()
+	// The reply includes the conflict that made the transaction fail, if this node knows of a conflict.
 	refused := cmp.Or(c.locks.refusal(m.XID), c.failedCheck(m.XID))
 	e := txn.Rollback{Only: from.decides(), Late: more.Late, Cause: more.Cause}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
@@ -241,7 +250,8 @@ func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, more ext.Rol
 	qiao := from.Qiao
 	e := txn.SagaReport{Status: m.Status, Only: from.decides(), Cause: more.Cause}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
-		reply(&protocol.GlobalReportResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}, c.failure(qiao, err))
+		result := &protocol.GlobalReportResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
+		reply(result, c.failure(qiao, err))
 	})
 }
 
@@ -419,12 +429,18 @@ func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, more e
 	q.start(q.Kind == lockqueue.YieldingPoller && c.locks.reserving())
 }
 
-func (q *lockQuestion) try() {
+// checkLocks returns the first lock that conflicts with the query, as a *storage.LockHeld.
+func (q *lockQuestion) checkLocks() error {
 	rows, err := q.rowKeys()
-	if err == nil {
-		// There is no request context here, because any goroutine that releases a lock may call try again.
-		err = q.firstConflict(context.Background(), rows, nil)
+	if err != nil {
+		return err
 	}
+	// There is no request context here, because any goroutine that releases a lock may call try again.
+	return q.firstConflict(context.Background(), rows, nil)
+}
+
+func (q *lockQuestion) try() {
+	err := q.checkLocks()
 	if held := lockHeld(err); held != nil {
 		q.onConflict(held)
 		return
@@ -432,12 +448,14 @@ func (q *lockQuestion) try() {
 	if err == nil {
 		// Record the client as a possible writer now. A writer outside a global transaction sends no further request.
 		q.c.noteWriter(q.XID, q.lockKey)
-	}
-	// A client that has waited will run its statement again. Grant it the rows, so that other requests wait until it
-	// has registered its branch.
-	if err == nil && q.queued && q.XID != "" && (!q.Kind.Polls() || q.readsHotRow()) {
-		q.grant()
-		return
+
+		// A client that has waited will run its statement again. Grant it the rows, so that other requests wait until
+		// it has registered its branch.
+		mayBeGranted := q.queued && q.XID != ""
+		if mayBeGranted && (!q.Kind.Polls() || q.readsHotRow()) {
+			q.grant()
+			return
+		}
 	}
 	q.reply(&protocol.GlobalLockQueryResult{
 		TxResult: q.c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed), Lockable: err == nil,
@@ -458,8 +476,9 @@ func (q *lockQuestion) refuse(held *storage.LockHeld, deadlock string) {
 func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuery, reply Replier) {
 	var err error
 	for _, resource := range append([]string{m.ResourceID}, c.aliases(m.ResourceID)...) {
-		if err == nil {
-			err = storage.CheckTables(ctx, c.cfg.Store, m.XID, resource, ext.ParseCheckTables(m.LockKey).Tables)
+		err = storage.CheckTables(ctx, c.cfg.Store, m.XID, resource, ext.ParseCheckTables(m.LockKey).Tables)
+		if err != nil {
+			break
 		}
 	}
 	var held *storage.LockHeld

@@ -32,7 +32,8 @@ type histogram struct {
 
 func (t *histogram) add(d time.Duration) {
 	d = max(d, 0) // negative if the clock was set back
-	t.counts[min(bits.Len64(uint64(d/shortestTime)), len(t.counts)-1)].Add(1)
+	bucket := min(bits.Len64(uint64(d/shortestTime)), len(t.counts)-1)
+	t.counts[bucket].Add(1)
 	t.sum.Add(int64(d))
 }
 

@@ -80,8 +80,11 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 // voteForCounters records a request's suggestion of counters for a row. Call it after add. Debits and credits of the
 // same row make opposite suggestions, so the prevailing suggestion is picked with the Boyer-Moore majority vote.
 func (h *hotRows) advise(row storage.RowKey, counters string) {
-	switch one := h.current[row]; {
-	case one == nil || counters == "":
+	one := h.current[row]
+	if one == nil || counters == "" {
+		return
+	}
+	switch {
 	case one.counters == counters:
 		one.lead++
 	case one.lead > 0:

@@ -45,8 +45,12 @@ func (g *ids) next() int64 {
 	if worker != g.was.Load() {
 		// The worker id has changed. Its previous owner may have started later than this node, and used higher sequence
 		// numbers, so advance the counter to the current time.
-		for now, n := storage.SequenceAt(g.clock()), g.counter.Load(); n < now && !g.counter.CompareAndSwap(n, now); {
-			n = g.counter.Load()
+		now := storage.SequenceAt(g.clock())
+		for {
+			current := g.counter.Load()
+			if current >= now || g.counter.CompareAndSwap(current, now) {
+				break
+			}
 		}
 		g.was.Store(worker)
 	}
@@ -64,13 +68,15 @@ func (c *Coordinator) reserved(id int64) bool {
 	sequence := id & sequenceMask
 	reserved := g.reserved.Load()
 	if sequence+idRange > reserved && g.reserving.CompareAndSwap(false, true) {
-		mark := (sequence/idRange+2)*idRange - 1
-		if c.cfg.Store.Submit(storage.Used(int64(g.worker())<<storage.SequenceBits|mark), func(err error) {
+		mark := (sequence/idRange+2)*idRange - 1 // the last number of the next range
+		batch := storage.Used(int64(g.worker())<<storage.SequenceBits | mark)
+		err := c.cfg.Store.Submit(batch, func(err error) {
 			if err == nil {
 				g.reserved.Store(mark)
 			}
 			g.reserving.Store(false)
-		}) != nil {
+		})
+		if err != nil {
 			g.reserving.Store(false)
 		}
 	}

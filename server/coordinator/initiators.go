@@ -107,7 +107,7 @@ func (c *Coordinator) rollBackAbandoned() {
 	if !c.initiators.used.Load() {
 		return
 	}
-	mayMiss := c.draining.Load() || c.cfg.MissesKeepAlives != nil && c.cfg.MissesKeepAlives()
+	mayMiss := c.draining.Load() || (c.cfg.MissesKeepAlives != nil && c.cfg.MissesKeepAlives())
 	expired := c.initiators.expire(c.cfg.Clock(), mayMiss)
 	for _, x := range slices.Sorted(maps.Keys(expired)) { // server/sim needs a deterministic order
 		l := expired[x]

@@ -117,11 +117,15 @@ func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 		l.pick()
 	}
 	s.mu.Unlock()
-	switch {
-	case !start:
-	case !entered:
+
+	if !start {
+		return // The goroutine that is serving the lane will take the event.
+	}
+	if !entered { // The Coordinator is closed.
 		s.abandon(x)
-	case l.decide():
+		return
+	}
+	if l.decide() {
 		l.serve()
 	}
 }

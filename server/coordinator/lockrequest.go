@@ -65,10 +65,11 @@ func (c *Coordinator) lockRequest(from Caller, x, resource, lockKey, application
 	if keepsRows {
 		r.LocalLocks = lockqueue.TheseRows
 	}
+	seataClient := !from.Qiao && !from.overHTTP()
 	switch {
-	case !wait.Valid && !keepsRows && x != "" && !from.Qiao && !from.overHTTP():
+	case !wait.Valid && !keepsRows && x != "" && seataClient:
 		r.Kind = lockqueue.YieldingPoller
-	case !wait.Valid || wait.N > 0 && c.sharesStore():
+	case !wait.Valid || (wait.N > 0 && c.sharesStore()):
 		r.Kind = lockqueue.Poller
 	case keepsRows || c.sharesStore():
 		// This client cannot wait in line, so it would starve unless it may go ahead of the queue.
@@ -96,17 +97,23 @@ func (r *lockRequest) waitFor(millis int64) {
 func (r *lockRequest) start(always bool) {
 	l := &r.c.locks
 	r.Request = r
-	if !always && (r.AnswerBy == 0 || l.some.Load() == 0 && !l.reserving()) {
-		r.asker.try()
-		return
+	if !always {
+		cannotWait := r.AnswerBy == 0
+		if cannotWait || l.unused() {
+			r.asker.try()
+			return
+		}
 	}
+
 	var err error
 	r.Rows, err = r.rowKeys()
 	if err != nil {
 		r.asker.try() // the store will report the malformed key
 		return
 	}
-	if _, isQuery := r.asker.(*lockQuestion); always && !isQuery && r.Shared == nil && l.fast.add(r) {
+	_, isQuery := r.asker.(*lockQuestion)
+	mayUseFastPath := always && !isQuery && r.Shared == nil
+	if mayUseFastPath && l.fast.add(r) {
 		r.asker.try()
 		return
 	}
@@ -126,7 +133,10 @@ const maxSingleChecks = 32
 func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, ignores func(*storage.LockHeld) bool) error {
 	exempt := func(err error) bool {
 		held := lockHeld(err)
-		return held != nil && (r.sharesWith(held) || ignores != nil && ignores(held) || r.ownsBeside(ctx, held))
+		if held == nil {
+			return false
+		}
+		return r.sharesWith(held) || (ignores != nil && ignores(held)) || r.ownsBeside(ctx, held)
 	}
 	err := r.c.cfg.Store.CheckLocks(ctx, r.XID, rows)
 	if !exempt(err) {

@@ -155,6 +155,9 @@ func (l *lockWaits) tryPlaceholder(w *lockqueue.Waiter) {
 // reserving reports whether this node has received a reservation recently. The fast path is used only then.
 func (l *lockWaits) reserving() bool { return l.reservedAt.Load() != 0 }
 
+// unused reports whether the lock queue is empty and no reservation has arrived recently.
+func (l *lockWaits) unused() bool { return l.some.Load() == 0 && !l.reserving() }
+
 // released ends the reservations of a transaction, and wakes the requests that wait for it. Call it when the
 // transaction is decided, and whenever it releases locks.
 func (l *lockWaits) released(x string) {

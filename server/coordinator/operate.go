@@ -42,13 +42,17 @@ func (c *Coordinator) Act(x string, a operator.Action, from string, done func(er
 			e.Cause = "rolled back by an operator: " + a.Reason
 		}
 		outdated, err := c.outdatedRecords(ctx)
-		if err == nil && a.Kind == operator.Resolve {
-			err = c.prepareResolve(ctx, x, &e)
-		}
 		if err != nil {
 			done(err)
 			return
 		}
+		if a.Kind == operator.Resolve {
+			if err := c.prepareResolve(ctx, x, &e); err != nil {
+				done(err)
+				return
+			}
+		}
+
 		var key string
 		e.Record = func(d txn.Deed) []storage.Note {
 			key = d.State.Global.BusinessKey()
@@ -84,9 +88,12 @@ type Reacher interface {
 // sets e.Reachable if a connected process may still execute a phase-two request for the branch.
 func (c *Coordinator) prepareResolve(ctx context.Context, x string, e *txn.Operate) error {
 	s, err := c.cfg.Store.Load(ctx, x)
-	b := s.Branch(e.Branch)
-	if err != nil || b == nil {
+	if err != nil {
 		return err
+	}
+	b := s.Branch(e.Branch)
+	if b == nil {
+		return nil
 	}
 	if e.Result != "" && (b.Type != protocol.TypeSaga || !txn.Commits(&s)) {
 		return &operator.Error{
@@ -94,10 +101,12 @@ func (c *Coordinator) prepareResolve(ctx context.Context, x string, e *txn.Opera
 		}
 	}
 	e.Reachable = c.served(&s, b)
-	if e.Reachable && txn.Parked(&s) && (b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation) {
+	isTCCOrAnnotated := b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation
+	if e.Reachable && txn.Parked(&s) && isTCCOrAnnotated {
 		r := c.examineParked(ctx, &s, b)
+		e.Reachable = r.Busy || r.Error != ""
 		// The report is valid only while the transaction stays parked, so make the action fail if the version changes.
-		e.Reachable, e.Seen = r.Busy || r.Error != "", cmp.Or(e.Seen, txn.Version(&s))
+		e.Seen = cmp.Or(e.Seen, txn.Version(&s))
 	}
 	return nil
 }
@@ -117,13 +126,16 @@ func (c *Coordinator) checkResolved(ctx context.Context, x string, branch, began
 		return err
 	}
 	b := s.Branch(branch)
+	if b == nil {
+		return nil // The branch is gone.
+	}
 	about := branch
-	if b != nil && b.Type == protocol.TypeSaga {
+	if b.Type == protocol.TypeSaga {
 		about = protocol.WholeSaga
 	}
-	if b == nil || about != branch && !stepFails(&s, b) && !txn.IsStopped(&s) {
-		// The branch is gone, or it is a saga step that no longer fails. A failure of the next step is not this
-		// action's error.
+	isSagaStep := about != branch
+	if isSagaStep && !stepFails(&s, b) && !txn.IsStopped(&s) {
+		// The step no longer fails. A failure of the next step is not this action's error.
 		return nil
 	}
 	for _, p := range txn.Problems(&s) {

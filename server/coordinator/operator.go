@@ -122,7 +122,8 @@ func (c *Coordinator) inherit() {
 	if !together {
 		return
 	}
-	p, nodes := &c.parked, store.Nodes()
+	p := &c.parked
+	nodes := store.Nodes()
 	p.mu.Lock()
 	gone := slices.ContainsFunc(p.nodes, func(n storage.Node) bool { return !slices.Contains(nodes, n) })
 	begins := gone && !p.inheriting
@@ -137,7 +138,10 @@ func (c *Coordinator) inherit() {
 		return
 	}
 	c.runAsync(func(ctx context.Context) {
-		err := c.cfg.Store.Scan(ctx, 0, func(s storage.State) bool { p.found(&s); return true })
+		err := c.cfg.Store.Scan(ctx, 0, func(s storage.State) bool {
+			p.found(&s)
+			return true
+		})
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.inheriting = false

@@ -20,11 +20,15 @@ import (
 func (l *lane) presume() bool {
 	r := &l.run
 	next := r.folded.next
-	if l.c.queue == nil || r.state.Exists() || !txn.MayBeLost(next) || !l.c.reserved(next.Global.ID) {
+	isBegin := !r.state.Exists()
+	if l.c.queue == nil || !isBegin || !txn.MayBeLost(next) {
+		return false
+	}
+	if !l.c.reserved(next.Global.ID) {
 		return false
 	}
 	l.begun.Store(next)
-	if l.c.queue.Enqueue(r.folded.batch, r.ended) != nil {
+	if err := l.c.queue.Enqueue(r.folded.batch, r.ended); err != nil {
 		l.begun.Store(nil)
 		return false
 	}

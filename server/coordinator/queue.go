@@ -61,8 +61,9 @@ func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 		q.queues[key] = oq
 	}
 	order := queuedRequest{order: o, round: r, queue: oq}
+	hasFreeSlot := oq.inFlight < q.cfg.OrdersInFlight && (oq.inFlight < httpInFlight || !protocol.IsHTTPClient(o.ClientID))
 	switch {
-	case oq.inFlight < q.cfg.OrdersInFlight && (oq.inFlight < httpInFlight || !protocol.IsHTTPClient(o.ClientID)):
+	case hasFreeSlot:
 		oq.inFlight++
 		q.mu.Unlock()
 		q.dispatch(order)

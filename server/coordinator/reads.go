@@ -35,7 +35,11 @@ const assumedTransit = 250 * time.Millisecond
 // maxReadColumns limits the columns in a request. It is more than any supported database allows in a table.
 const maxReadColumns = 4096
 
-const conflictsPerGeneration, turnsPerGeneration = 4096, 4096
+// The sizes of one generation of readMemory.conflicts and readMemory.turns.
+const (
+	conflictsPerGeneration = 4096
+	turnsPerGeneration     = 4096
+)
 
 // readMemory wraps the coordinator's readset.Memory and related caches with a mutex.
 type readMemory struct {
@@ -158,7 +162,9 @@ func parseRead(data string) (read ext.CheckRead, err error) {
 			return read, fmt.Errorf("a table has more than %d columns", maxReadColumns)
 		}
 		for _, row := range table.Rows {
-			if len(row) != 1+len(table.Columns) && !(read.Locked && len(row) == 1) {
+			complete := len(row) == 1+len(table.Columns)
+			lockedKeyOnly := read.Locked && len(row) == 1
+			if !complete && !lockedKeyOnly {
 				return read, errors.New("a row needs a key, and a value for each column")
 			}
 		}
@@ -204,7 +210,8 @@ func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQue
 	c.reads.Unlock()
 	// Check the status after the writes. If the transaction is still undecided now, no decision can have discarded its
 	// reads before the check above.
-	switch _, open, err := c.callerOf(ctx, m); {
+	_, open, err := c.callerOf(ctx, m)
+	switch {
 	case err != nil:
 		return c.failedQuery(err)
 	case !open:
@@ -225,7 +232,12 @@ func parseWrites(data string) (writes ext.CheckWrites, err error) {
 	}
 	for _, w := range writes.Rows {
 		r := w.Reread
-		if r != nil && (r.Query == "" || len(r.Query) > ext.MaxQueryText || len(r.Columns) > maxReadColumns || len(r.Values) > 0 && len(r.Values) != len(r.Columns)) {
+		if r == nil {
+			continue
+		}
+		validQuery := r.Query != "" && len(r.Query) <= ext.MaxQueryText
+		validValues := len(r.Values) == 0 || len(r.Values) == len(r.Columns)
+		if !validQuery || len(r.Columns) > maxReadColumns || !validValues {
 			return writes, errors.New("a reread needs a short query, and a value for each column or for none")
 		}
 	}

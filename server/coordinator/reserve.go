@@ -54,7 +54,8 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 	return c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
 		result, _ := answer.(*protocol.GlobalLockQueryResult)
 		conflict := ext.ParseConflict(got)
-		if err != nil || result == nil || !result.Lockable && conflict.Message == "" {
+		explained := result != nil && (result.Lockable || conflict.Message != "")
+		if err != nil || !explained {
 			// The arbiter is unreachable, or runs an older version, so reserve locally.
 			c.reserveHere(from, m, ext.ParseReserve(head), reply)
 			return
@@ -160,10 +161,14 @@ func (r *registration) endReservations() {
 // The release of a whole transaction is sent only if this node has seen reservations recently. That saves a message per
 // decision when clients do not reserve.
 func (c *Coordinator) tellArbiter(from Caller, x, what, holder string) {
-	if c.sharesStore() && c.cfg.Arbiter != nil && (what != protocol.ReleaseTransaction || c.locks.reserving()) {
-		head := ext.Release{Scope: what, Holder: holder}.Head()
-		c.cfg.Arbiter(from, &protocol.GlobalLockQuery{XID: x}, head, func(protocol.Message, map[string]string, error) {})
+	if !c.sharesStore() || c.cfg.Arbiter == nil {
+		return
 	}
+	if what == protocol.ReleaseTransaction && !c.locks.reserving() {
+		return
+	}
+	head := ext.Release{Scope: what, Holder: holder}.Head()
+	c.cfg.Arbiter(from, &protocol.GlobalLockQuery{XID: x}, head, func(protocol.Message, map[string]string, error) {})
 }
 
 // recheckLocks calls RecheckLocks periodically until the Coordinator closes. It detects locks that other nodes have

@@ -136,8 +136,10 @@ func (l *lane) submit() error {
 			c.noteWriter(l.xid, b.LockKey)
 		}
 	}
-	if c.queue != nil && txn.Unawaited(r.state) && c.queue.Enqueue(r.folded.batch, r.applied) == nil {
-		return nil
+	if c.queue != nil && txn.Unawaited(r.state) {
+		if err := c.queue.Enqueue(r.folded.batch, r.applied); err == nil {
+			return nil
+		}
 	}
 	if l.handsOff() {
 		return l.submitCommit()
@@ -168,7 +170,8 @@ func (l *lane) outcome(err error) bool {
 		if r.moves < maxMoves {
 			return false
 		}
-		fail(r.calls, l.callerError(fmt.Errorf("%s changed %d times while this request was being decided: %w", l.xid, maxMoves, storage.ErrUnavailable)))
+		tooOften := fmt.Errorf("%s changed %d times while this request was being decided: %w", l.xid, maxMoves, storage.ErrUnavailable)
+		fail(r.calls, l.callerError(tooOften))
 	case len(r.calls) > 1 && isConflict(err):
 		r.apart = append(r.apart, r.calls...)
 	default:
@@ -187,13 +190,14 @@ func (l *lane) record(err error) {
 	if recorder == nil || b == nil {
 		return
 	}
-	if b.Finish == nil {
+	switch {
+	case b.Finish == nil:
 		if o, ok := recorder.(storage.ProgressObserver); ok && err == nil {
 			o.Progressed(l.run.state, b)
 		}
-	} else if err == nil {
+	case err == nil:
 		recorder.Finished(l.run.state, b)
-	} else if errors.Is(err, storage.ErrUnknown) {
+	case errors.Is(err, storage.ErrUnknown):
 		recorder.InDoubt(b)
 	}
 }
@@ -203,7 +207,8 @@ func (l *lane) record(err error) {
 // After storage.ErrMoved, it is possible that the calls' own first Batch has changed the transaction (see
 // storage.Store.Submit). An error that promises that nothing was written is then converted to storage.ErrUnknown.
 func (l *lane) callerError(err error) error {
-	if l.run.moves > 0 && l.c.queue == nil && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrClosed)) {
+	mayHaveWritten := l.run.moves > 0 && l.c.queue == nil
+	if mayHaveWritten && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrClosed)) {
 		return fmt.Errorf("%w: %v", storage.ErrUnknown, err) // Do not wrap err, which promises that nothing was written.
 	}
 	return err
@@ -320,7 +325,11 @@ func (f *folded) withdraw(status protocol.GlobalStatus) {
 	for i := range f.effects {
 		f.effects[i].effects = slices.DeleteFunc(f.effects[i].effects, func(e txn.Effect) bool {
 			s, ok := e.(txn.Send)
-			return ok && (!txn.InPhaseTwo(status) || s.Rollback != txn.RollingBack(status) || !slices.ContainsFunc(s.Orders, left))
+			if !ok {
+				return false
+			}
+			sameDirection := txn.InPhaseTwo(status) && s.Rollback == txn.RollingBack(status)
+			return !sameDirection || !slices.ContainsFunc(s.Orders, left)
 		})
 	}
 }
@@ -333,9 +342,11 @@ func (l *lane) release() {
 	if f.batch != nil || f.next.Finished() {
 		l.c.trackFailure(l.xid, f.next)
 	}
-	if status := f.next.Global.Status; f.next.Finished() || status != protocol.StatusBegin && !txn.InPhaseTwo(status) {
+	status := f.next.Global.Status
+	if f.next.Finished() || (status != protocol.StatusBegin && !txn.InPhaseTwo(status)) {
 		l.c.waits.forget(l.xid) // Do this for a finished transaction too, because a late response may have added it again.
 	}
+
 	for _, r := range f.effects {
 		replied := false
 		for _, e := range r.effects {

@@ -20,7 +20,10 @@ const maxLockGroups = 1 << 10
 // with transactions in the same lock group. If a part is invalid, or the store does not support it, its rows get
 // exclusive locks, which is always safe.
 func (c *Coordinator) sharing(lockKey string, prefix int, groups protocol.LockGroups) (int, protocol.LockGroups) {
-	if prefix == 0 && groups == "" || prefix > len(lockKey) || len(lockKey) >= maxSharedKey || !storage.SharesLocks(c.cfg.Store) {
+	if prefix == 0 && groups == "" {
+		return 0, "" // The client has not asked for shared locks.
+	}
+	if prefix > len(lockKey) || len(lockKey) >= maxSharedKey || !storage.SharesLocks(c.cfg.Store) {
 		return 0, ""
 	}
 	last := prefix

@@ -49,16 +49,21 @@ func (n Stats) Over() Stats {
 // Plus returns n with the counters of an earlier Coordinator of the same server added, for example from an earlier term
 // as leader. The gauges keep their values from n.
 func (n Stats) Plus(earlier Stats) Stats {
-	for _, sum := range [][2]*uint64{
-		{&n.Begun, &earlier.Begun}, {&n.Committed, &earlier.Committed}, {&n.RolledBack, &earlier.RolledBack},
-		{&n.TimedOut, &earlier.TimedOut}, {&n.Branches, &earlier.Branches}, {&n.NewlyParked, &earlier.NewlyParked},
-		{&n.LockConflicts, &earlier.LockConflicts}, {&n.Refused, &earlier.Refused}, {&n.Batches, &earlier.Batches},
-		{&n.Moved, &earlier.Moved}, {&n.Orders, &earlier.Orders}, {&n.Unanswered, &earlier.Unanswered}, {&n.Withheld, &earlier.Withheld},
-	} {
-		*sum[0] += *sum[1]
-	}
+	n.Begun += earlier.Begun
+	n.Committed += earlier.Committed
+	n.RolledBack += earlier.RolledBack
+	n.TimedOut += earlier.TimedOut
+	n.Branches += earlier.Branches
+	n.NewlyParked += earlier.NewlyParked
+	n.LockConflicts += earlier.LockConflicts
+	n.Refused += earlier.Refused
+	n.Batches += earlier.Batches
+	n.Moved += earlier.Moved
+	n.Orders += earlier.Orders
+	n.Unanswered += earlier.Unanswered
+	n.Withheld += earlier.Withheld
 	n.BeginTimes = n.BeginTimes.Plus(earlier.BeginTimes)
-	n.BeginTime = n.BeginTime + earlier.BeginTime
+	n.BeginTime += earlier.BeginTime
 	// Do not sum Found and Parked. The later Coordinator has found the transactions that the earlier Coordinator had
 	// parked.
 	n.Found = max(n.Found, earlier.Found+earlier.Parked)

@@ -71,7 +71,8 @@ func (w *waits) add(now time.Time, resource, x, key, client, reason string) {
 		w.resources[resource] = of
 	}
 	if len(of.xids) == 0 {
-		of.since, of.swept = now, now
+		of.since = now
+		of.swept = now
 	}
 	of.xid = x
 	of.key = key

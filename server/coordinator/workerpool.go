@@ -30,13 +30,18 @@ func (r *workerPool) spawn(f func()) {
 // run runs f, and then waits for more work. It returns after close, or if maxIdleRunners other goroutines are already
 // idle.
 func (r *workerPool) run(f func()) {
-	for ok := true; ok; {
+	for {
 		f()
-		ok = false
-		if r.idle.Add(1) <= maxIdleRunners {
-			f, ok = <-r.work
+		if r.idle.Add(1) > maxIdleRunners {
+			r.idle.Add(-1)
+			return
 		}
+		next, ok := <-r.work
 		r.idle.Add(-1)
+		if !ok {
+			return
+		}
+		f = next
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"regexp"
 	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -22,11 +23,14 @@ func Read(text []byte, environment func(name string) (value string, set bool)) (
 	}
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	var document yaml.Node
-	if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+	err = decoder.Decode(&document)
+	if errors.Is(err, io.EOF) { // The file is empty.
 		return NewBook(nil)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%w%s", withoutValues(err), textfile.YAMLHint(text, err))
 	}
+
 	r := reader{environment}
 	var programs []Program
 	err = each(document.Content[0], "want the names of applications, each with its credentials", func(name, entry *yaml.Node) error {
@@ -103,12 +107,14 @@ func (r reader) text(node *yaml.Node) (string, error) {
 		return "", fmt.Errorf("line %d: want a text", node.Line)
 	}
 	text := node.Value
-	if len(text) < 3 || text[:2] != "${" || text[len(text)-1] != '}' {
+	isVariable := strings.HasPrefix(text, "${") && strings.HasSuffix(text, "}")
+	if !isVariable {
 		return text, nil
 	}
-	value, set := r.environment(text[2 : len(text)-1])
+	name := text[len("${") : len(text)-len("}")]
+	value, set := r.environment(name)
 	if !set {
-		return "", fmt.Errorf("line %d: the environment variable %s is not set", node.Line, text[2:len(text)-1])
+		return "", fmt.Errorf("line %d: the environment variable %s is not set", node.Line, name)
 	}
 	return value, nil
 }

@@ -136,7 +136,9 @@ func (b *Book) Identify(p Proof) (Principal, error) {
 			return known, nil
 		}
 	}
-	if p.Beside && !(p.Proxied && p.DistrustProxy) && p.Token == "" && p.Signature == "" {
+	trustsAddress := p.Beside && !(p.Proxied && p.DistrustProxy)
+	presentsSecret := p.Token != "" || p.Signature != ""
+	if trustsAddress && !presentsSecret {
 		known.Beside = true
 		return known, nil
 	}

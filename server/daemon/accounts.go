@@ -51,18 +51,16 @@ func (s *coordinatorServer) programsChanged(ctx context.Context, changes string)
 // beginAccounts waits until the server is ready. Then, if the store has no account yet, it writes the token file that
 // an operator needs to create the first account.
 func (s *coordinatorServer) beginAccounts(ctx context.Context) {
-	for s.accounts != nil {
-		err := s.ready()
-		if err == nil {
-			err = s.accounts.Begin(ctx)
-			if err != nil {
-				s.logger.Warn("people cannot get a first account yet", "error", err)
-			}
-			return
-		}
+	if s.accounts == nil {
+		return
+	}
+	for s.ready() != nil {
 		if sleep.For(ctx, catchUpEvery) != nil {
 			return
 		}
+	}
+	if err := s.accounts.Begin(ctx); err != nil {
+		s.logger.Warn("people cannot get a first account yet", "error", err)
 	}
 }
 
@@ -88,7 +86,11 @@ func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) 
 	if err := c.router.SwapNote(ctx, old, n); err != nil {
 		return err
 	}
-	for end := time.Now().Add(replicationTimeout); old != n.Value && c.own.Note(n.Kind, n.Key) == old && time.Now().Before(end); {
+	if old == n.Value {
+		return nil
+	}
+	deadline := time.Now().Add(replicationTimeout)
+	for c.own.Note(n.Kind, n.Key) == old && time.Now().Before(deadline) {
 		if sleep.For(ctx, 5*time.Millisecond) != nil {
 			return nil // The write succeeded; only the wait was canceled.
 		}

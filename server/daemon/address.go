@@ -90,7 +90,9 @@ func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net
 			host = strings.Trim(advertise, "[]")
 			ownPort = port
 		}
-		if n, err := strconv.ParseUint(ownPort, 10, 16); err != nil || n == 0 || !reachableHost(host) {
+		n, err := strconv.ParseUint(ownPort, 10, 16)
+		validPort := err == nil && n != 0
+		if !validPort || !reachableHost(host) {
 			return "", fmt.Errorf("advertise %q: want a host name or address that clients can reach, with or without a port", advertise)
 		}
 		address = net.JoinHostPort(host, ownPort)
@@ -107,7 +109,10 @@ func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net
 func addressInXIDs(address string) string {
 	room := xid.MaxLen - len(xid.New("", math.MaxInt64))
 	host, port, err := net.SplitHostPort(address)
-	if err != nil || len(address) <= room {
+	if err != nil {
+		return address
+	}
+	if len(address) <= room {
 		return address
 	}
 	if strings.Contains(host, ":") { // IPv6, which Seata writes without brackets
@@ -147,7 +152,8 @@ func firstAddress(cards func() ([]net.Addr, error)) (string, error) {
 		if err != nil || !prefix.Addr().IsGlobalUnicast() {
 			continue
 		}
-		if ip := prefix.Addr().Unmap(); !found.IsValid() || ip.Is4() && found.Is6() {
+		ip := prefix.Addr().Unmap()
+		if !found.IsValid() || (ip.Is4() && found.Is6()) {
 			found = ip
 		}
 	}

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,7 +44,9 @@ func announce(ctx context.Context, r Registry, address string, sole bool, logger
 		logger.Warn("the registry lists this server under an address that only this machine can reach; name another with --advertise", "address", address)
 	}
 	ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	go func() { a.ended <- r.Announce(ctx, address, func(err error) { a.note(ctx, err) }) }() // withdraw waits for it
+	go func() { // withdraw waits for this goroutine.
+		a.ended <- r.Announce(ctx, address, func(err error) { a.note(ctx, err) })
+	}()
 	return a
 }
 
@@ -92,7 +95,8 @@ func throttledRead(read func(context.Context) ([]string, error)) func(context.Co
 		}
 		names, err := read(ctx)
 		if err == nil {
-			last, next = names, time.Now().Add(20*time.Since(begun))
+			last = names
+			next = time.Now().Add(20 * time.Since(begun))
 		}
 		return names, err
 	}
@@ -129,9 +133,8 @@ const deregisterTimeout = time.Second
 func (a *announcement) withdraw(ctx context.Context, leaveWait time.Duration) {
 	a.cancel()
 	err := a.awaitEnd(ctx)
-	if closeErr := a.registry.Close(); err == nil {
-		err = closeErr
-	}
+	closeErr := a.registry.Close()
+	err = cmp.Or(err, closeErr)
 	switch {
 	case err != nil:
 		a.logger.Warn("still listed in the registry; its lease will end", "address", a.address, "error", err)
@@ -169,5 +172,5 @@ func onThisMachine(address string) bool {
 		return false
 	}
 	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.IsLoopback() || host == "localhost"
+	return (err == nil && ip.IsLoopback()) || host == "localhost"
 }

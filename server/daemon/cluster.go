@@ -47,8 +47,11 @@ func ForCluster(cfg config.Config, logger *slog.Logger) (config.Config, error) {
 // clusterOf returns the cluster configuration for the embedded store, or nil if the server is not a node of a cluster.
 func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, error) {
 	nodes, err := cfg.Cluster.List()
-	if err != nil || len(nodes) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(nodes) == 0 {
+		return nil, nil
 	}
 	c := &replica.Cluster{
 		Name: cfg.Cluster.Name, Self: cfg.Cluster.Node, ElectionTimeout: cfg.Cluster.ElectionTimeout, Recover: cfg.Cluster.Recover,
@@ -94,7 +97,9 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 				return nil, err
 			}
 			of := base
-			of.Store, of.Dispatcher, of.Leads = t, lead.Fenced(base.Dispatcher, t), true
+			of.Store = t
+			of.Dispatcher = lead.Fenced(base.Dispatcher, t)
+			of.Leads = true
 			c, err := coordinator.New(ctx, of)
 			if err != nil {
 				return nil, err

@@ -44,7 +44,8 @@ func openCallbacks(cfg *config.HTTP, logger *slog.Logger) (*callback.Client, err
 		return nil, fmt.Errorf("http.secret-file: %w", err)
 	}
 	secrets := strings.Fields(strings.TrimPrefix(string(text), "\ufeff"))
-	if len(secrets) == 0 || len(secrets) > maxSecrets || slices.ContainsFunc(secrets, func(s string) bool { return len(s) < minSecret }) {
+	hasShortSecret := slices.ContainsFunc(secrets, func(s string) bool { return len(s) < minSecret })
+	if len(secrets) == 0 || len(secrets) > maxSecrets || hasShortSecret {
 		return nil, fmt.Errorf("http.secret-file %s: want 1 to %d lines of at least %d characters without spaces, as from openssl rand -hex 32",
 			cfg.SecretFile, maxSecrets, minSecret)
 	}
@@ -98,9 +99,16 @@ func (s *coordinatorServer) allServeHTTP() error {
 // missing confirmation.
 func (s *coordinatorServer) noteHTTP(ctx context.Context) {
 	note := storage.Note{Kind: "cluster http", Key: "served", Value: "1"}
-	for s.cfg.HTTP.Allow != "" && s.mesh != nil && s.notes != nil {
+	if s.cfg.HTTP.Allow == "" || s.mesh == nil || s.notes == nil {
+		return
+	}
+	for {
 		found, _ := s.notes.Notes(ctx, note.Kind) // An unavailable store is reported elsewhere.
-		if len(found) > 0 || s.ready() == nil && s.allServeHTTP() == nil && s.notes.SwapNote(ctx, "", note) == nil {
+		recorded := len(found) > 0
+		if !recorded && s.ready() == nil && s.allServeHTTP() == nil {
+			recorded = s.notes.SwapNote(ctx, "", note) == nil
+		}
+		if recorded {
 			s.httpNoted.Store(true)
 			s.logger.Info("every node serves transactions over HTTP")
 			return

@@ -37,7 +37,9 @@ func (e *legacyLeader) follow(ctx context.Context, client *http.Client) {
 	for {
 		found := ""
 		if leader, _ := e.store.Leader(); leader.Name == "" {
-			if others := e.store.Earlier(); 2*len(others) > len(e.store.Members()) {
+			others := e.store.Earlier()
+			areMajority := 2*len(others) > len(e.store.Members())
+			if areMajority {
 				found = leaderAmong(ctx, client, others)
 			}
 		}

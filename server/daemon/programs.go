@@ -44,8 +44,11 @@ func openPrograms(file string, logger *slog.Logger) (*programs, error) {
 // changed, or "" if none did.
 func (p *programs) refresh() (changes string, err error) {
 	info, err := os.Stat(p.file)
-	if err != nil || info.ModTime().Equal(p.read) {
+	if err != nil {
 		return "", err
+	}
+	if info.ModTime().Equal(p.read) {
+		return "", nil
 	}
 	text, err := bounded.Text.ReadFile(p.file)
 	if err != nil {
@@ -56,7 +59,8 @@ func (p *programs) refresh() (changes string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return book.Since(p.book.Swap(book)), nil
+	previous := p.book.Swap(book)
+	return book.Since(previous), nil
 }
 
 // follow polls the file until ctx ends, and reloads it after each modification. If any application has changed, it

@@ -29,8 +29,11 @@ func (s *coordinatorServer) ready() error {
 	if s.readiness.stopping.Load() {
 		return errors.New("the server is stopping")
 	}
-	if err := s.health(); err != nil || s.node == nil {
+	if err := s.health(); err != nil {
 		return err
+	}
+	if s.node == nil {
+		return nil
 	}
 	role := s.node.Role()
 	switch {
@@ -71,7 +74,8 @@ func (s *coordinatorServer) watchLeader(ctx context.Context) {
 		}
 		now := time.Now()
 		leader, _ := s.node.Leader()
-		switch lasts := now.Sub(led).Round(time.Second); {
+		lasts := now.Sub(led).Round(time.Second)
+		switch {
 		case s.earlier.address() != "":
 			led = now
 		case leader.Name != "":
@@ -115,7 +119,9 @@ func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bo
 	for {
 		leader, _ := s.node.Leader()
 		role := s.node.Role()
-		if leader.Name != "" && leader.Name != role.Name && leader.Name != of {
+		hasLeader := leader.Name != ""
+		leads := leader.Name == role.Name
+		if hasLeader && !leads && leader.Name != of {
 			if applied, err := appliedAt(ctx, leaders, leader); err == nil {
 				of = leader.Name
 				target = applied
@@ -123,7 +129,8 @@ func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bo
 				s.logger.Debug("the leader does not tell which log entry it has applied", "leader", leader.Name, "error", err)
 			}
 		}
-		if leader.Name != "" && (leader.Name == role.Name || leader.Name == of && role.Applied >= target) && holds() {
+		reachedTarget := leader.Name == of && role.Applied >= target
+		if hasLeader && (leads || reachedTarget) && holds() {
 			return leader, nil
 		}
 		select {

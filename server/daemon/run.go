@@ -295,10 +295,10 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 		base.Arbiter = s.forwardToArbiter
 		base.MissesKeepAlives = s.missesKeepAlives
 		c, err := coordinator.New(ctx, base)
-		if err == nil {
-			err = s.startWhenStoreAnswers(ctx, c)
-		}
 		if err != nil {
+			return err
+		}
+		if err := s.startWhenStoreAnswers(ctx, c); err != nil {
 			return err
 		}
 		s.decider = c
@@ -333,8 +333,10 @@ func (s *coordinatorServer) forwardToArbiter(from coordinator.Caller, m protocol
 // coordinator on the same tables, or to a node that does not relay them. Like forwardToArbiter, it is called only after
 // a client's request.
 func (s *coordinatorServer) missesKeepAlives() bool {
-	store, ok := s.store.(interface{ BesideJava() bool })
-	return ok && store.BesideJava() || s.mesh != nil && s.mesh.MissesKeepAlives()
+	if store, ok := s.store.(interface{ BesideJava() bool }); ok && store.BesideJava() {
+		return true
+	}
+	return s.mesh != nil && s.mesh.MissesKeepAlives()
 }
 
 // dispatcher sends phase-two requests to the connected clients, including the clients of other nodes.
@@ -447,7 +449,8 @@ func (s *coordinatorServer) start(ctx context.Context, listeners []net.Listener)
 		s.work.Go(func() { s.served <- s.gateway.Serve(l) })
 	}
 	if s.programs != nil {
-		s.work.Go(func() { s.programs.follow(background, func(changes string) { s.programsChanged(background, changes) }) })
+		onChange := func(changes string) { s.programsChanged(background, changes) }
+		s.work.Go(func() { s.programs.follow(background, onChange) })
 	}
 	if s.mesh != nil {
 		s.work.Go(func() { s.mesh.Run(background) })

@@ -37,7 +37,8 @@ func (s *coordinatorServer) stop(ctx context.Context) error {
 	}
 	// The coordinator waits for its pending writes. Closing the store unblocks it, by failing the writes that cannot be
 	// committed.
-	defer time.AfterFunc(stopGrace, func() { _ = closeStore() }).Stop()
+	forceClose := time.AfterFunc(stopGrace, func() { _ = closeStore() })
+	defer forceClose.Stop()
 	select {
 	case err := <-stopped:
 		return err
@@ -60,7 +61,8 @@ func (s *coordinatorServer) cancelIfStalled(ctx context.Context, cancel func()) 
 			return
 		}
 		role := s.node.Role()
-		if role.Leader == role.Name && role.Applied == applied && (role.Last > applied || s.node.Hangs()) {
+		leadsWithoutProgress := role.Leader == role.Name && role.Applied == applied
+		if leadsWithoutProgress && (role.Last > applied || s.node.Hangs()) {
 			stalled++
 		} else {
 			stalled = 0
@@ -81,7 +83,10 @@ func (s *coordinatorServer) handOver(ctx context.Context) {
 	if s.node == nil {
 		return
 	}
-	leads := func() bool { role := s.node.Role(); return role.Leader == role.Name }
+	leads := func() bool {
+		role := s.node.Role()
+		return role.Leader == role.Name
+	}
 	mayFollowLeader := func(c peers.Client) bool { return !c.Qiao && c.Version >= peers.NewVersion(2, 0, 0) }
 	led := leads()
 	s.resignLeadership(ctx)

@@ -117,7 +117,8 @@ const (
 // startWhenStoreAnswers starts the coordinator. While the store is unavailable, it retries every storePause, for up to
 // storePatience.
 func (s *coordinatorServer) startWhenStoreAnswers(ctx context.Context, c *coordinator.Coordinator) error {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		err := c.Start(ctx)
 		if !errors.Is(err, storage.ErrUnavailable) || time.Since(began) > storePatience {
 			return err

@@ -51,8 +51,11 @@ func undoDaysOf(ctx context.Context, scan scanner, setting int, complete time.Ti
 		}
 		return true
 	})
-	const day, clocksDiffer = 24 * time.Hour, 12 * time.Hour
-	age := int((time.Since(oldest) + clocksDiffer + day - 1) / day)
+	const (
+		day          = 24 * time.Hour
+		maxClockSkew = 12 * time.Hour
+	)
+	age := int((time.Since(oldest) + maxClockSkew + day - 1) / day) // rounded up to whole days
 	return int16(min(max(setting, age), math.MaxInt16)), err == nil
 }
 

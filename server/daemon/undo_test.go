@@ -54,7 +54,8 @@ func TestEveryNodeOfAClusterTellsWhichUndoRecordsMayGo(t *testing.T) {
 		cfg.Data = t.TempDir()
 		cfg.DiskReserveMiB = 0
 		cfg.Cluster.Node = name
-		configs[name], list = cfg, append(list, name+"="+cfg.Listen)
+		configs[name] = cfg
+		list = append(list, name+"="+cfg.Listen)
 	}
 	servers := map[string]*coordinatorServer{}
 	logger := slog.New(slog.DiscardHandler)

@@ -91,7 +91,9 @@ func (g *Graph) path(from, to string, now int64, withOptional bool) []Wait {
 	came := map[string]Wait{from: {}}
 	for next := []string{from}; len(next) > 0; next = next[1:] {
 		for _, w := range g.waits[next[0]] {
-			if _, known := came[w.Holder]; known || w.until <= now || w.Optional && !withOptional {
+			_, visited := came[w.Holder]
+			expired := w.until <= now
+			if visited || expired || (w.Optional && !withOptional) {
 				continue
 			}
 			came[w.Holder] = w.Wait

@@ -30,7 +30,8 @@ const (
 	rateWindow = 100 * time.Millisecond
 	// The peak throughput decays by the fraction peakDecay per second, or by overloadedPeakDecay while the delay
 	// exceeds half the bound.
-	peakDecay, overloadedPeakDecay = 0.01, 0.3
+	peakDecay           = 0.01
+	overloadedPeakDecay = 0.3
 	// A begin that its client would not retry may wait for burstFactor times the bound, but no longer than
 	// longestBurst. That is well below the timeouts of Seata's clients.
 	burstFactor  = 40
@@ -110,8 +111,8 @@ type beginQueue struct {
 // pendingBegin is a begin that waits for admission.
 type pendingBegin struct {
 	since time.Time
-	// begin starts the transaction if now is true, and otherwise sends the refusal.
-	begin func(now bool)
+	// start starts the transaction if admitted is true, and otherwise sends the refusal.
+	begin func(admitted bool)
 }
 
 func newAdmissionControl(bound time.Duration, behind func() time.Duration) *admissionControl {
@@ -161,8 +162,10 @@ func (p *admissionControl) requestDone(d time.Duration, now time.Time, ends bool
 // the previous event of the same kind, and is updated.
 func (p *admissionControl) detectStall(waited time.Duration, last *atomic.Int64, now time.Time) {
 	moment := now.UnixNano()
-	if stood := min(int64(waited), moment-last.Swap(moment)); stood > p.stalled.Load() {
-		p.stalled.Store(stood) // This may overwrite a concurrent measurement, but that one is about as long.
+	sincePrevious := moment - last.Swap(moment)
+	stall := min(int64(waited), sincePrevious)
+	if stall > p.stalled.Load() {
+		p.stalled.Store(stall) // This may overwrite a concurrent measurement, but that one is about as long.
 	}
 }
 
@@ -178,7 +181,8 @@ func (p *admissionControl) absorbs(from origin, l *beginQueue, now time.Time) bo
 	if from.retries || now.Sub(p.shed) <= burstQuiet || p.queued > p.backlog {
 		return false
 	}
-	return len(l.waiting) == 0 || now.Sub(l.waiting[0].since) <= min(burstFactor*p.bound, longestBurst)
+	maxWait := min(burstFactor*p.bound, longestBurst)
+	return len(l.waiting) == 0 || now.Sub(l.waiting[0].since) <= maxWait
 }
 
 // noteRefusal records that a begin was refused.
@@ -201,14 +205,17 @@ const (
 
 // admit decides whether a new transaction begins now, is queued or is refused. It never calls begin itself. A queued
 // begin is returned by a later call of tick.
-func (p *admissionControl) admit(from origin, now time.Time, begin func(now bool)) admitResult {
+func (p *admissionControl) admit(from origin, now time.Time, begin func(admitted bool)) admitResult {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sample(now)
 	calm := p.noRecentRefusal(now)
-	if p.bound == 0 || p.queued == 0 && calm && p.delay <= p.bound/targetDelayDivisor {
+	disabled := p.bound == 0
+	keepsUp := p.queued == 0 && calm && p.delay <= p.bound/targetDelayDivisor
+	if disabled || keepsUp {
 		return begins
 	}
+
 	l := p.queues[from]
 	if l == nil {
 		l = new(beginQueue)
@@ -293,8 +300,9 @@ func (p *admissionControl) tick(now time.Time) (d decision) {
 	p.late = max(0, since-admitInterval)
 	p.sample(now)
 	p.refill(since.Seconds())
-	for ; p.queued > 0 && (p.tokens >= 1 || p.bound == 0); p.tokens-- {
+	for p.queued > 0 && (p.tokens >= 1 || p.bound == 0) {
 		d.begin = append(d.begin, p.next())
+		p.tokens--
 	}
 	d.refuse = p.refuse(now)
 	if len(d.refuse) > 0 {
@@ -321,8 +329,10 @@ func (p *admissionControl) refill(since float64) {
 	} else {
 		p.probe = minAdmitRate
 	}
-	part := max(0, 2-float64(p.delay)/float64(max(1, aim)))
-	p.tokens = min(p.tokens, maxSavedTokens) + max(part*p.freed+p.probe*since, peakRateShare*p.peakRate*min(since, 4*admitInterval.Seconds()))
+	tokensPerEnd := max(0, 2-float64(p.delay)/float64(max(1, aim)))
+	earned := tokensPerEnd*p.freed + p.probe*since
+	guaranteed := peakRateShare * p.peakRate * min(since, 4*admitInterval.Seconds())
+	p.tokens = min(p.tokens, maxSavedTokens) + max(earned, guaranteed)
 	p.freed = 0
 }
 
@@ -331,7 +341,10 @@ func (p *admissionControl) refill(since float64) {
 func (p *admissionControl) next() pendingBegin {
 	var first *beginQueue
 	for _, l := range p.queues {
-		if len(l.waiting) > 0 && (first == nil || l.tag < first.tag || l.tag == first.tag && l.waiting[0].since.Before(first.waiting[0].since)) {
+		if len(l.waiting) == 0 {
+			continue
+		}
+		if first == nil || l.servedBefore(first) {
 			first = l
 		}
 	}
@@ -341,6 +354,14 @@ func (p *admissionControl) next() pendingBegin {
 	p.served = first.tag
 	first.tag++
 	return b
+}
+
+// servedBefore reports whether q has its turn before other. Neither queue may be empty.
+func (q *beginQueue) servedBefore(other *beginQueue) bool {
+	if q.tag == other.tag {
+		return q.waiting[0].since.Before(other.waiting[0].since)
+	}
+	return q.tag < other.tag
 }
 
 // refuse removes and returns the begins that have waited too long. Under overload it also removes the oldest begins of
@@ -359,7 +380,12 @@ func (p *admissionControl) refuse(now time.Time) (refused []pendingBegin) {
 			continue
 		}
 		n := 0
-		for n < len(l.waiting) && (len(l.waiting)-n > share || now.Sub(l.waiting[n].since) > patience) {
+		for n < len(l.waiting) {
+			queueTooLong := len(l.waiting)-n > share
+			waitedTooLong := now.Sub(l.waiting[n].since) > patience
+			if !queueTooLong && !waitedTooLong {
+				break
+			}
 			p.noteRefusal(from, now)
 			n++
 		}

@@ -73,14 +73,15 @@ func (e *events) Pop() any {
 // simulation is the state of a running serverModel.
 type serving struct {
 	machine
-	admission    *admissionControl
-	end          time.Duration
-	random       *rand.Rand
-	next         events
-	waiting      []event
-	busy         bool
-	now          time.Duration
-	used, stored time.Duration // how long it has worked, and when the store has time
+	admission *admissionControl
+	end       time.Duration
+	random    *rand.Rand
+	next      events
+	waiting   []event
+	busy      bool
+	now       time.Duration
+	used      time.Duration // CPU time used so far
+	stored    time.Duration // when the store will have written its queue
 }
 
 func at(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }

@@ -25,7 +25,8 @@ func (s *Server) Authenticate(r *http.Request, application string) (coordinator.
 	}
 	p := credentials.Proof{Application: application, At: time.Now()}
 	p.Certificate, _ = r.Context().Value(certificateKey{}).(*x509.Certificate)
-	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if strings.EqualFold(scheme, "Bearer") {
 		p.Token = token
 	}
 	if p.Token == "" && p.Certificate == nil {

@@ -17,7 +17,7 @@ type handler func(from coordinator.Caller, m protocol.Message, head map[string]s
 // is only measured. Pass returns false, without replying, if handle does not recognize m as a request.
 func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	admission := s.limits.begins
-	if _, new := m.(*protocol.GlobalBegin); !new {
+	if _, isBegin := m.(*protocol.GlobalBegin); !isBegin {
 		began := time.Now()
 		admission.requestStarted()
 		ok := handle(from, m, head, func(answer protocol.Message, head map[string]string) {
@@ -30,8 +30,9 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 		}
 		return ok
 	}
-	begin := func(now bool) {
-		if now {
+
+	begin := func(admitted bool) {
+		if admitted {
 			handle(from, m, head, reply)
 			return
 		}
@@ -62,10 +63,9 @@ func ends(m protocol.Message) bool {
 func (s *Server) runAdmission() {
 	ticker := time.NewTicker(admitInterval)
 	defer ticker.Stop()
-	for more := true; more; {
+	for {
 		<-ticker.C
 		d := s.limits.begins.tick(time.Now())
-		more = d.more
 		if d.overload {
 			s.cfg.Logger.Error("the server is overloaded: new transactions would wait for longer than overload-latency, so some are refused",
 				"overload_latency", s.limits.begins.latency(), "remedy", s.cfg.OverloadRemedy)
@@ -75,6 +75,9 @@ func (s *Server) runAdmission() {
 		}
 		for _, b := range d.refuse {
 			b.begin(false)
+		}
+		if !d.more {
+			return
 		}
 	}
 }

@@ -18,7 +18,7 @@ var (
 // tolerate an unknown code: its decoder throws an exception, and the request then waits until it times out.
 func forVersion(v peers.Version, answer protocol.Message) protocol.Message {
 	protocol.Recode(answer, func(code protocol.ExceptionCode) protocol.ExceptionCode { return exceptionFor(v, code) })
-	if m, commits := answer.(*protocol.GlobalCommitResult); commits {
+	if m, isCommit := answer.(*protocol.GlobalCommitResult); isCommit {
 		m.Status = commitFor(v, m.Status)
 	}
 	return answer

@@ -46,7 +46,8 @@ func (s *Server) endpoints() []endpoint {
 		{"GET /vgroup/v1/vGroups", operator.Read, http.HandlerFunc(s.listGroups)},
 	}
 	if standing := s.cfg.Standing; standing != nil {
-		all = append(all, endpoint{"GET /cluster", open, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, standing()) })})
+		serveStanding := func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, standing()) }
+		all = append(all, endpoint{"GET /cluster", open, http.HandlerFunc(serveStanding)})
 	}
 	if s.cfg.API != nil {
 		all = append(all, endpoint{"/api/", open, s.cfg.API})
@@ -60,7 +61,8 @@ func (s *Server) endpoints() []endpoint {
 // guarded returns the handler of e, wrapped in a check of the caller's role if e requires one.
 func (s *Server) guarded(e endpoint) http.Handler {
 	needs := e.needs
-	if _, path, _ := strings.Cut(e.pattern, " "); needs == monitored && slices.Contains(s.cfg.Protected, path) {
+	_, path, _ := strings.Cut(e.pattern, " ")
+	if needs == monitored && slices.Contains(s.cfg.Protected, path) {
 		needs = operator.Read
 	}
 	if needs == monitored || needs == open || s.cfg.Admit == nil {

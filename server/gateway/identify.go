@@ -61,7 +61,9 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 	if s.relayed {
 		p.Signature = "" // A signature is bound to an address, and all clients of a relay share the relay's address.
 	}
-	if now := s.known.Load(); now != nil && now.proof.Application == p.Application && p.Token == "" && p.Signature == "" {
+	current := s.known.Load()
+	sameApplication := current != nil && current.proof.Application == p.Application
+	if sameApplication && p.Token == "" && p.Signature == "" {
 		return nil
 	}
 	return s.server.admitProgram(s, p)
@@ -76,18 +78,11 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.Beside = !ses.relayed && s.beside[clientOrigin{p.Application, ses.from}] > 0
-	principal, err := s.cfg.Programs().Identify(p)
 	at := clientOrigin{p.Application, ses.from}
+	p.Beside = !ses.relayed && s.beside[at] > 0
+	principal, err := s.cfg.Programs().Identify(p)
 	if err != nil {
-		maps.DeleteFunc(s.refused, func(_ clientOrigin, r Refused) bool { return r.past() })
-		if was, again := s.refused[at]; again || len(s.refused) < maxRefused {
-			r := Refused{Application: p.Application, From: ses.from, Why: err, at: p.At}
-			if again && was.Why.Error() == err.Error() {
-				r.alarm = was.alarm
-			}
-			s.refused[at] = r
-		}
+		s.recordRefusal(at, err, p.At)
 		return err
 	}
 	delete(s.refused, at)
@@ -96,6 +91,21 @@ func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	}
 	s.note(ses, &authenticatedProgram{principal, p})
 	return nil
+}
+
+// recordRefusal remembers a refused registration, unless maxRefused other recent refusals are already remembered. The
+// caller must hold s.mu.
+func (s *Server) recordRefusal(client clientOrigin, why error, now time.Time) {
+	maps.DeleteFunc(s.refused, func(_ clientOrigin, r Refused) bool { return r.past() })
+	previous, repeated := s.refused[client]
+	if !repeated && len(s.refused) >= maxRefused {
+		return
+	}
+	r := Refused{Application: client.application, From: client.from, Why: why, at: now}
+	if repeated && previous.Why.Error() == why.Error() {
+		r.alarm = previous.alarm // The reason is the same, so the rate limit of its log messages continues.
+	}
+	s.refused[client] = r
 }
 
 // Refused describes an application whose registration was refused because of its credentials. Its transactions cannot

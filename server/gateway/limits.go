@@ -27,13 +27,14 @@ type limits struct {
 // set changes the limits. Its arguments are MaxRequests, MaxApplicationRequests and OverloadLatency of Config. Requests
 // in progress are not affected.
 func (l *limits) set(requests, ofApplication int, overload time.Duration) {
+	perApplication := cmp.Or(ofApplication, requests)
 	l.all.limit.Store(int64(requests))
 	l.applications.mu.Lock()
-	l.applications.limit = cmp.Or(ofApplication, requests)
+	l.applications.limit = perApplication
 	l.applications.mu.Unlock()
 	// Queued begins count as requests in progress. Give them only half of the limit, so that they cannot crowd out the
 	// requests of open transactions.
-	l.begins.set(overload, min(requests, cmp.Or(ofApplication, requests))/2)
+	l.begins.set(overload, min(requests, perApplication)/2)
 }
 
 // busyFor is the minimum backoff that a refusal asks of a client.
@@ -103,7 +104,7 @@ func (s *Server) Request(from coordinator.Caller, m protocol.Message, head map[s
 // request implements Request. If id is not nil, it also adapts the response to the version with which the client
 // registered.
 func (s *Server) request(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier, id *peers.Identity) bool {
-	if _, begins := m.(*protocol.GlobalBegin); begins {
+	if _, isBegin := m.(*protocol.GlobalBegin); isBegin {
 		reply = s.beginRefusals.watch(from.ApplicationID, reply)
 	}
 	in, refusal := s.admitRequest(&from)

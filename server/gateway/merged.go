@@ -21,7 +21,9 @@ var (
 //   - Otherwise one MergedResult carries all responses, in the order of the requests.
 func (s *session) merged(id *peers.Identity, r rpc.Request, m *protocol.Merged) {
 	single := id.Version >= versionSingle
-	if len(m.IDs) == len(m.Messages) && (single || id.Version >= versionBatch && s.server.cfg.BatchResponses) {
+	batch := id.Version >= versionBatch && s.server.cfg.BatchResponses
+	hasIDs := len(m.IDs) == len(m.Messages) // A separate response needs the message id of its request.
+	if hasIDs && (single || batch) {
 		for i, part := range m.Messages {
 			to := r
 			if single {

@@ -86,16 +86,20 @@ func (s *Server) listNodes(w http.ResponseWriter, r *http.Request) {
 			t.Leader = t.Self
 		}
 	}
-	if len(t.Nodes) == 0 || t.Leader == t.Self && !slices.Contains(t.Nodes, t.Self) {
+	leaderMissing := t.Leader == t.Self && !slices.Contains(t.Nodes, t.Self)
+	if len(t.Nodes) == 0 || leaderMissing {
 		t.Nodes = append(slices.Clone(t.Nodes), t.Self)
 	}
-	mode, others := "raft", "FOLLOWER"
+
+	mode := "raft"
+	nonLeaderRole := "FOLLOWER"
 	if t.Shared {
-		mode, others = "db", "MEMBER" // In every mode except raft, clients spread their requests over all nodes.
+		mode = "db" // In every mode except raft, clients spread their requests over all nodes.
+		nonLeaderRole = "MEMBER"
 	}
 	var nodes []any
 	for _, address := range t.Nodes {
-		role := others
+		role := nonLeaderRole
 		if address == t.Leader {
 			role = "LEADER"
 		}
@@ -156,15 +160,21 @@ func (s *Server) watchNodes(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNotModified)
 }
 
+// watchedTerm parses the body of a watch request, and returns the term in it. ok is false if the form is empty or
+// invalid.
 func watchedTerm(w http.ResponseWriter, r *http.Request) (term uint64, ok bool) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxRegistryBody)
 	err := r.ParseForm()
+	if err != nil {
+		return 0, false
+	}
 	for group := range r.PostForm {
-		if err == nil {
-			term, err = strconv.ParseUint(r.PostForm.Get(group), 10, 64)
+		term, err = strconv.ParseUint(r.PostForm.Get(group), 10, 64)
+		if err != nil {
+			return term, false
 		}
 	}
-	return term, err == nil && len(r.PostForm) > 0
+	return term, len(r.PostForm) > 0
 }
 
 // registryLogin serves the client's login request. It treats the password as an access token, and returns the
@@ -190,8 +200,10 @@ func (s *Server) registryLogin(w http.ResponseWriter, r *http.Request) {
 // admitToRegistry reports whether the caller may read the list of nodes. If not, it has already written the error
 // response.
 func (s *Server) admitToRegistry(w http.ResponseWriter, r *http.Request) bool {
-	return s.cfg.Admit == nil || !slices.Contains(s.cfg.Protected, metadataPath) ||
-		s.cfg.Admit(abortOnServerError{w}, r, operator.Read)
+	if s.cfg.Admit == nil || !slices.Contains(s.cfg.Protected, metadataPath) {
+		return true
+	}
+	return s.cfg.Admit(abortOnServerError{w}, r, operator.Read)
 }
 
 // abortOnServerError is a ResponseWriter that closes the connection instead of sending a 5xx status, which can occur

@@ -76,8 +76,15 @@ func arrival(control []byte) time.Time {
 		return time.Time{}
 	}
 	header, stamp, _, err := unix.ParseOneSocketControlMessage(control)
-	if err != nil || header.Level != unix.SOL_SOCKET || header.Type != unix.SCM_TIMESTAMPNS || len(stamp) != 16 {
+	if err != nil {
 		return time.Time{}
 	}
-	return time.Unix(int64(binary.NativeEndian.Uint64(stamp)), int64(binary.NativeEndian.Uint64(stamp[8:])))
+	isTimestamp := header.Level == unix.SOL_SOCKET && header.Type == unix.SCM_TIMESTAMPNS
+	const timespecSize = 16 // 8 bytes of seconds, then 8 bytes of nanoseconds
+	if !isTimestamp || len(stamp) != timespecSize {
+		return time.Time{}
+	}
+	seconds := int64(binary.NativeEndian.Uint64(stamp))
+	nanoseconds := int64(binary.NativeEndian.Uint64(stamp[8:]))
+	return time.Unix(seconds, nanoseconds)
 }

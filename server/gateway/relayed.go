@@ -29,10 +29,13 @@ func (s *Server) secureRelayed(nc net.Conn) (wireProtocol, net.Conn, error) {
 		return spoken, nil, errRelayedPlain
 	}
 	spoken, c, err = s.secure(relayedConn{c})
-	if err == nil && spoken != speaksSeata {
-		err = errRelayedProtocol
+	if err != nil {
+		return spoken, c, err
 	}
-	return spoken, c, err
+	if spoken != speaksSeata {
+		return spoken, c, errRelayedProtocol
+	}
+	return spoken, c, nil
 }
 
 // isRelayed reports whether nc was returned by secureRelayed.

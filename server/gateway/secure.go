@@ -57,10 +57,13 @@ func (s *Server) secure(nc net.Conn) (wireProtocol, net.Conn, error) {
 		return speaksTLS, nil, fmt.Errorf("the TLS handshake failed: %w", certs.ExplainClient(err))
 	}
 	what, inner, err := sniff(c, s.cfg.FirstBytesTimeout)
-	if err == nil && what == speaksTLS {
-		err = errNest
+	if err != nil {
+		return what, inner, err
 	}
-	return what, inner, err
+	if what == speaksTLS {
+		return what, inner, errNest
+	}
+	return what, inner, nil
 }
 
 // recentFailures keeps a peer that retries several times a second from flooding the log.
@@ -94,7 +97,8 @@ func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	if secured(nc) == nil {
 		from := remoteOf(nc).Addr().Unmap()
 		listed := slices.ContainsFunc(s.cfg.TLS.Plain, func(p netip.Prefix) bool { return p.Contains(from) })
-		if !listed || what != speaksSeata && what != speaksHTTP2 {
+		isClientProtocol := what == speaksSeata || what == speaksHTTP2 // gRPC uses HTTP/2
+		if !listed || !isClientProtocol {
 			return errPlain
 		}
 		if s.cfg.TLS.NoPlainProxies && s.proxied(from) {
@@ -169,7 +173,8 @@ func (s *Server) withRefusal(ctx context.Context, nc net.Conn) context.Context {
 func (s *Server) admitsProbes(pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		why, refused := r.Context().Value(refusal{}).(error)
-		if !refused || slices.Contains([]string{"/live", "/health", "/ready"}, r.URL.Path) || s.isClientLookup(r) {
+		isProbe := slices.Contains([]string{"/live", "/health", "/ready"}, r.URL.Path)
+		if !refused || isProbe || s.isClientLookup(r) {
 			pages.ServeHTTP(w, r)
 			return
 		}

@@ -325,16 +325,13 @@ func (s *Server) enter(nc net.Conn) bool {
 // serve detects the protocol of nc, applies the TLS policy, and hands the connection to that protocol's handler.
 // onlyNode means that nc exceeds the connection limit, and is served only if it comes from another node.
 func (s *Server) serve(nc net.Conn, onlyNode bool) {
-	spoken, c, err := sniff(nc, s.cfg.FirstBytesTimeout)
-	if err == nil && spoken == speaksTLS {
-		spoken, c, err = s.secure(c)
-	} else if err == nil && spoken == speaksRelay {
-		spoken, c, err = s.secureRelayed(nc)
-	}
+	spoken, c, err := s.detectProtocol(nc)
 	s.mu.Lock()
 	delete(s.sniffing, nc)
 	s.mu.Unlock()
-	if err == nil && onlyNode && spoken != speaksNode && spoken != speaksSeata {
+	// Another node uses either Raft's protocol or Seata's. For Seata's, session.handle checks that the peer is a node.
+	mayBeNode := spoken == speaksNode || spoken == speaksSeata
+	if err == nil && onlyNode && !mayBeNode {
 		err = errTooMany
 	}
 	if err != nil {
@@ -342,7 +339,8 @@ func (s *Server) serve(nc net.Conn, onlyNode bool) {
 		_ = nc.Close()
 		return
 	}
-	if why := s.admits(spoken, c); why != nil && spoken != speaksHTTP { // For HTTP, admitsProbes decides for each request.
+	why := s.admits(spoken, c)
+	if why != nil && spoken != speaksHTTP { // For HTTP, withTLSPolicy decides for each request.
 		s.reject(spoken, c, why)
 		return
 	}
@@ -355,6 +353,23 @@ func (s *Server) serve(nc net.Conn, onlyNode bool) {
 		s.handoff.give(c)
 	default:
 		s.serveSeata(c, "seata", certificateOf(c), onlyNode)
+	}
+}
+
+// detectProtocol returns the protocol of nc, and the connection from which to read it. If the peer uses TLS, it
+// completes the handshake and returns the protocol inside TLS.
+func (s *Server) detectProtocol(nc net.Conn) (wireProtocol, net.Conn, error) {
+	spoken, c, err := sniff(nc, s.cfg.FirstBytesTimeout)
+	if err != nil {
+		return spoken, c, err
+	}
+	switch spoken {
+	case speaksTLS:
+		return s.secure(c)
+	case speaksRelay:
+		return s.secureRelayed(nc) // Pass nc, because c would replay the relay's preface.
+	default:
+		return spoken, c, nil
 	}
 }
 
@@ -374,7 +389,16 @@ func (s *Server) serveStore(nc net.Conn) {
 // serveSeata runs a session on nc until the connection ends. transport is "seata" for plain TCP or "grpc" for a gRPC
 // stream. certificate is the client's certificate, or nil.
 func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Certificate, onlyNode bool) {
-	ses := &session{server: s, onlyNode: onlyNode, transport: transport, from: remoteOf(nc).Addr().Unmap(), certificate: certificate, admitsNode: func() error { return s.admitsNode(nc) }, endWithReset: func() { _ = setLinger(nc, 0) }, ready: make(chan struct{})}
+	ses := &session{
+		server:       s,
+		onlyNode:     onlyNode,
+		transport:    transport,
+		from:         remoteOf(nc).Addr().Unmap(),
+		certificate:  certificate,
+		admitsNode:   func() error { return s.admitsNode(nc) },
+		endWithReset: func() { _ = setLinger(nc, 0) },
+		ready:        make(chan struct{}),
+	}
 	ses.relayed = isRelayed(nc)
 	ses.conn = rpc.New(nc, rpc.Options{
 		Handler: ses.handle, ReadIdle: s.cfg.ReadIdleTimeout, Compressors: &s.compressors,

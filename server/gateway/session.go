@@ -167,8 +167,11 @@ func (s *session) endReservations() {
 // returns the name of the TCC action. Up to Seata 2.0, the Java consumer of a TCC service registers the branch,
 // although the provider implements the action.
 func actionOfConsumer(id *peers.Identity, m protocol.Message) (action string, ok bool) {
-	b, registers := m.(*protocol.BranchRegister)
-	if !registers || b.Type != protocol.TypeTCC || id.Qiao || id.Version >= versionProvider {
+	b, isRegister := m.(*protocol.BranchRegister)
+	if !isRegister || b.Type != protocol.TypeTCC {
+		return "", false
+	}
+	if id.Qiao || id.Version >= versionProvider {
 		return "", false
 	}
 	return b.ResourceID, true
@@ -287,8 +290,9 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	// Send phase-two requests in the codec of the client's latest registration, which the client certainly understands.
 	// (Seata's server uses its own codec, and a client that allows only another codec drops those requests.)
 	s.conn.SpeakAs(r)
-	if len(added) > 0 || hello.Servers+hello.Databases == "" {
-		// Do not log a registration that only updates information about a database.
+	// Do not log a registration that only updates information about a database.
+	describesDatabases := hello.Servers != "" || hello.Databases != ""
+	if len(added) > 0 || !describesDatabases {
 		s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
 	}
 	// Java sends no RegisterTM on this connection, so it must learn the capabilities here.

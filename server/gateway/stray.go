@@ -20,11 +20,15 @@ const (
 	ordersApart = 1 << 20
 )
 
-// ranges assigns each connection a separate range of message ids. The ranges are reused after 1,024 connections.
+// messageIDRanges assigns each connection a separate range of message ids. The ranges are reused after 1,024
+// connections.
 type ranges struct{ given atomic.Uint32 }
 
+// next returns the start of the range for a new connection.
 func (r *ranges) next() int32 {
-	return firstOrderID + int32((r.given.Add(1)-1)%(firstOrderID/ordersApart))*ordersApart
+	const rangeCount = firstOrderID / ordersApart
+	index := (r.given.Add(1) - 1) % rangeCount
+	return firstOrderID + int32(index)*ordersApart
 }
 
 // routeStray handles a response for which no request is pending on this connection. If it is a phase-two response,
@@ -50,7 +54,11 @@ func (s *session) stray(id int32, r rpc.Response) {
 	}
 	s.server.mu.Unlock()
 	for _, other := range others {
-		if its := other.channel.Identity(); its != nil && its.ApplicationID == me.ApplicationID && other.conn.Resolve(id, r) {
+		its := other.channel.Identity()
+		if its == nil || its.ApplicationID != me.ApplicationID {
+			continue
+		}
+		if other.conn.Resolve(id, r) {
 			return
 		}
 	}

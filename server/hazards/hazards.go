@@ -73,9 +73,11 @@ func (r *Recorder) addressee(application string, h ext.Hazard) ext.ClientKind {
 func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	if h.Kind.Remedy() == "" {
 		// Map unknown kinds to HazardOther, so that clients cannot create new label values in the metric.
-		h.Kind, h.Cause = ext.HazardOther, clip.Ellipsis(string(h.Kind), maxName)+": "+h.Cause
+		h.Cause = clip.Ellipsis(string(h.Kind), maxName) + ": " + h.Cause
+		h.Kind = ext.HazardOther
 	}
-	h, application = hazard.Clip(h), clip.Ellipsis(application, maxName)
+	h = hazard.Clip(h)
+	application = clip.Ellipsis(application, maxName)
 	now := r.now().UTC()
 	// Healthy systems with Java services report unverified calls all the time. So these are counted and passed to the
 	// observer, but not logged or listed.
@@ -124,7 +126,8 @@ func (r *Recorder) Recent() []operator.Hazards {
 func (r *Recorder) expire(now time.Time) {
 	for i := range r.recent {
 		h := &r.recent[i]
-		h.Active = now.Sub(h.Examples[0].At) < activeFor && !ext.HazardKind(h.Kind).Advisory()
+		latest := h.Examples[0].At // The examples are sorted newest first.
+		h.Active = now.Sub(latest) < activeFor && !ext.HazardKind(h.Kind).Advisory()
 		h.Examples = slices.DeleteFunc(h.Examples, func(e operator.Hazard) bool { return now.Sub(e.At) >= keptFor })
 	}
 	r.recent = slices.DeleteFunc(r.recent, func(h operator.Hazards) bool { return len(h.Examples) == 0 })
@@ -147,7 +150,7 @@ func Merge(all []operator.Hazards, more ...operator.Hazards) []operator.Hazards 
 			// Keep the old remedy if the kind is unknown here. It may come from a newer node.
 			sum.Remedy = cmp.Or(ext.HazardKind(h.Kind).RemedyFor(client), sum.Remedy)
 		}
-		sum.Count = sum.Count + h.Count
+		sum.Count += h.Count
 		sum.Active = sum.Active || h.Active
 		if h.Since.Before(sum.Since) {
 			sum.Since = h.Since

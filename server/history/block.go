@@ -29,8 +29,13 @@ const (
 	firstBlockID = 1 << 48
 )
 
-// idAt returns the smallest block id for a time in Unix milliseconds. lastOf is its inverse.
-func idAt(millis int64) int64       { return min(max(millis, 0), 1<<(63-serialBits)-1) << serialBits }
+// idAt returns the smallest block id for a time in Unix milliseconds.
+func idAt(millis int64) int64 {
+	const maxMillis = 1<<(63-serialBits) - 1
+	return min(max(millis, 0), maxMillis) << serialBits
+}
+
+// latestTime returns the time of the latest record in b, in Unix milliseconds. It is the inverse of firstIDAt.
 func lastOf(b *archive.Block) int64 { return b.ID >> serialBits }
 
 // Serial numbers start at a random value, so that nodes that share a database are unlikely to use the same block id.
@@ -63,7 +68,11 @@ type chunk struct {
 // accepts reports whether records with times from first to last may be added, without exceeding blockSpan or adding to
 // a full chunk.
 func (c *chunk) accepts(first, last int64) bool {
-	return c.count == 0 || len(c.raw) < blockBytes && max(c.last, last)-min(c.first, first) < blockSpan
+	if c.count == 0 {
+		return true
+	}
+	span := max(c.last, last) - min(c.first, first)
+	return len(c.raw) < blockBytes && span < blockSpan
 }
 
 // added updates the count and the time range, after records have been appended to raw.
@@ -71,7 +80,7 @@ func (c *chunk) added(count, first, last int64) {
 	if c.count == 0 {
 		c.first = first
 	}
-	c.count = c.count + count
+	c.count += count
 	c.first = min(c.first, first)
 	c.last = max(c.last, last)
 }
@@ -84,7 +93,8 @@ func (c *chunk) block() archive.Block {
 	var recent [256]archive.Term
 	addTerm := func(t archive.Term) {
 		if recent[byte(t)] != t {
-			recent[byte(t)], terms = t, append(terms, t)
+			recent[byte(t)] = t
+			terms = append(terms, t)
 		}
 	}
 	add := func(text string) { addTerm(archive.TermOf(text)) }
@@ -106,9 +116,14 @@ func (c *chunk) block() archive.Block {
 			add(service)
 		}
 	})
+
+	serial := (firstSerial + serials.Add(1)) & (1<<serialBits - 1)
 	b := archive.Block{
-		ID: idAt(c.last) | (firstSerial+serials.Add(1))&(1<<serialBits-1), First: c.first, Class: c.class,
-		Filter: archive.NewFilter(terms), Data: encoder().EncodeAll(c.raw, []byte{blockFormat}),
+		ID:     idAt(c.last) | serial,
+		First:  c.first,
+		Class:  c.class,
+		Filter: archive.NewFilter(terms),
+		Data:   encoder().EncodeAll(c.raw, []byte{blockFormat}),
 	}
 	b.Bytes = int64(len(b.Filter) + len(b.Data) + rowOverhead)
 	return b

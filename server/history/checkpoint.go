@@ -44,8 +44,10 @@ func (c *checkpoint) absorb(other *checkpoint, alive bool) {
 	for _, g := range other.Gaps {
 		c.Gaps = addGap(c.Gaps, g)
 	}
-	switch from, now := other.Reached.Time, time.Now().UnixMilli(); {
-	case !other.Running:
+	from := other.Reached.Time
+	now := time.Now().UnixMilli()
+	switch {
+	case !other.Running: // The node cannot have lost any queued records.
 	case !alive:
 		c.Gaps = addGap(c.Gaps, gap(from, now, operator.GapStopped))
 	case now-from > 3*heartbeat:
@@ -72,7 +74,8 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c := (checkpoint{}); json.Unmarshal(data, &c) == nil {
+		var c checkpoint
+		if json.Unmarshal(data, &c) == nil {
 			all = append(all, c)
 		}
 	}
@@ -103,39 +106,53 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 func (w *writer) saveCheckpoint(ctx context.Context) (err error) {
 	b := w.own.block()
 	b.Data, err = json.Marshal(w.own)
-	if err != nil || bytes.Equal(b.Data, w.saved) {
+	if err != nil {
 		return err
+	}
+	if bytes.Equal(b.Data, w.saved) {
+		return nil
 	}
 	// If the saved checkpoint has disappeared, the archive may have been emptied. Reload first, so that the new
 	// checkpoint does not claim to cover records that are lost.
-	if old, err := w.h.cfg.Archive.Read(ctx, b.ID); err == nil && old == nil && w.saved != nil {
+	old, err := w.h.cfg.Archive.Read(ctx, b.ID)
+	if err == nil && old == nil && w.saved != nil {
 		if _, err := w.loadCheckpoints(ctx); err != nil {
 			return err
 		}
 		w.saved = nil
 		return w.saveCheckpoint(ctx)
 	}
-	err = w.h.cfg.Archive.Put(ctx, &b)
-	if err == nil {
-		w.saved = b.Data
+	if err := w.h.cfg.Archive.Put(ctx, &b); err != nil {
+		return err
 	}
-	return err
+	w.saved = b.Data
+	return nil
 }
 
 // adoptCheckpoints merges the checkpoints of dead nodes into this node's checkpoint, and deletes them. A dead node's
 // address may never be used again, so nothing else would clean them up.
 func (w *writer) adoptCheckpoints(ctx context.Context) error {
 	others, err := w.loadCheckpoints(ctx)
+	if err != nil {
+		return err
+	}
 	var gone []archive.Block
 	for i := range others {
-		if c := &others[i]; !w.h.cfg.isAlive(c.Node) && time.Now().UnixMilli()-c.Reached.Time > 2*heartbeat {
+		c := &others[i]
+		if w.h.cfg.isAlive(c.Node) {
+			continue
+		}
+		if time.Now().UnixMilli()-c.Reached.Time > 2*heartbeat {
 			w.own.absorb(c, false)
 			gone = append(gone, c.block())
 		}
 	}
-	if len(gone) == 0 || w.saveCheckpoint(ctx) != nil {
+	if len(gone) == 0 {
+		return nil
+	}
+	if w.saveCheckpoint(ctx) != nil {
 		// Ignore a failed save, because pruning must continue when space is short.
-		return err
+		return nil
 	}
 	return w.delete(ctx, gone)
 }

@@ -82,13 +82,15 @@ func union(a, b operator.Coverage) operator.Coverage {
 	both := operator.Coverage{
 		CommittedSince: earlier(a.CommittedSince, b.CommittedSince), FailedSince: earlier(a.FailedSince, b.FailedSince),
 	}
-	for _, pair := range [][2]operator.Coverage{{a, b}, {b, a}} {
-		other := pair[1]
-		for _, g := range pair[0].Gaps {
-			if g.From.Before(other.CommittedSince) || slices.ContainsFunc(other.Gaps, func(o operator.Gap) bool { return overlap(o, g) }) {
+	addUncovered := func(gaps []operator.Gap, other operator.Coverage) {
+		for _, g := range gaps {
+			overlapsGap := func(o operator.Gap) bool { return overlap(o, g) }
+			if g.From.Before(other.CommittedSince) || slices.ContainsFunc(other.Gaps, overlapsGap) {
 				both.Gaps = addGap(both.Gaps, g)
 			}
 		}
 	}
+	addUncovered(a.Gaps, b)
+	addUncovered(b.Gaps, a)
 	return both
 }

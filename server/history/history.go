@@ -98,9 +98,14 @@ type position struct {
 
 // New returns a History that writes nothing until Open is called.
 func New(cfg Config) *History {
+	memoryLimit := debug.SetMemoryLimit(-1) // A negative value only reads the limit.
 	h := &History{
-		cfg: cfg, maxQueue: int(min(maxQueue, debug.SetMemoryLimit(-1)/queueShare)), traces: map[string]*trace{},
-		wake: make(chan struct{}, 1), stopped: make(chan struct{}), turn: make(chan struct{}, 1),
+		cfg:      cfg,
+		maxQueue: int(min(maxQueue, memoryLimit/queueShare)),
+		traces:   map[string]*trace{},
+		wake:     make(chan struct{}, 1),
+		stopped:  make(chan struct{}),
+		turn:     make(chan struct{}, 1),
 	}
 	h.writer = writer{h: h, opened: time.Now().UnixMilli()}
 	return h
@@ -154,7 +159,8 @@ func (h *History) Finished(before *storage.State, b *storage.Batch) {
 	}
 	h.recordActions(b.Notes)
 	h.recordRetry(before, b)
-	class, limit := r.class(), h.maxQueue
+	class := r.class()
+	limit := h.maxQueue
 	if class == committed {
 		limit -= limit / 4 // Reserve a quarter of the queue for failed transactions.
 	}
@@ -199,7 +205,7 @@ func (h *History) InDoubt(b *storage.Batch) {
 // necessary. In that case it wakes the writer if the queue is filling. The caller must hold h.mu.
 func (h *History) chunkFor(class int, ended int64) *chunk {
 	queue := h.queue[class]
-	c := (*chunk)(nil)
+	var c *chunk
 	if len(queue) > 0 {
 		c = queue[len(queue)-1]
 		if c.accepts(ended, ended) {
@@ -247,7 +253,9 @@ func (h *History) Unseen() operator.Gap {
 }
 
 func (h *History) unseen() operator.Gap {
-	return gap(cmp.Or(max(h.seen.Time, h.resumed.Time), h.writer.opened-1), time.Now().UnixMilli(), operator.GapStopped)
+	lastRecord := max(h.seen.Time, h.resumed.Time)
+	from := cmp.Or(lastRecord, h.writer.opened-1) // Without any record, start just before the history was opened.
+	return gap(from, time.Now().UnixMilli(), operator.GapStopped)
 }
 
 // Stats returns the current statistics.

@@ -64,7 +64,8 @@ func (h *History) join(ctx context.Context, items []operator.Finished, attached 
 // some, because of an error or the time limit.
 func (h *History) eachLoose(ctx context.Context, items []operator.Finished, f func(*record)) (complete bool) {
 	deadline := time.Now().Add(joinTime)
-	from, until := int64(math.MaxInt64), int64(0)
+	from := int64(math.MaxInt64)
+	until := int64(0)
 	for i := range items {
 		from = min(from, items[i].Began.UnixMilli()-maxSkew)
 		until = max(until, items[i].Ended.UnixMilli()+maxLate)
@@ -75,15 +76,23 @@ func (h *History) eachLoose(ctx context.Context, items []operator.Finished, f fu
 	}
 	complete = true
 	for b, err := range h.looseBlocks(until, term).downTo(ctx, from) {
-		switch {
-		case err != nil:
+		if err != nil {
 			return false
-		case !overlaps(b, items):
-		case time.Now().After(deadline):
+		}
+		if !overlaps(b, items) {
+			continue
+		}
+		if time.Now().After(deadline) {
 			return false
-		default:
-			data, err := h.read(ctx, b)
-			complete = err == nil && (data == nil || unpack(data, f)) && complete
+		}
+		data, err := h.read(ctx, b)
+		if err != nil {
+			complete = false
+			continue
+		}
+		// data is nil if the block has been deleted since it was listed.
+		if data != nil && !unpack(data, f) {
+			complete = false
 		}
 	}
 	return complete
@@ -119,7 +128,10 @@ func (s *looseScan) downTo(ctx context.Context, from int64) iter.Seq2[*archive.B
 			b := &s.listed[0]
 			s.listed = s.listed[1:]
 			s.next.Before = b.ID
-			if b.Class == loose && b.Filter.MayHave(s.next.Term) && !yield(b, nil) {
+			if b.Class != loose || !b.Filter.MayHave(s.next.Term) {
+				continue
+			}
+			if !yield(b, nil) {
 				return
 			}
 		}
@@ -139,7 +151,9 @@ func (s *looseScan) fill(ctx context.Context) (err error) {
 // so most blocks between them need not be read.
 func overlaps(b *archive.Block, items []operator.Finished) bool {
 	for i := range items {
-		if f := &items[i]; lastOf(b) >= f.Began.UnixMilli()-maxSkew && b.First <= f.Ended.UnixMilli()+maxLate {
+		from := items[i].Began.UnixMilli() - maxSkew
+		until := items[i].Ended.UnixMilli() + maxLate
+		if lastOf(b) >= from && b.First <= until {
 			return true
 		}
 	}

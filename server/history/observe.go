@@ -84,9 +84,11 @@ func (h *History) keeps(t *trace, ended int64) bool {
 	if t.notable {
 		return true
 	}
-	if second := ended / 1000; second != h.cleanSecond && second != h.cleanSecond-1 {
-		// End times arrive slightly out of order.
-		h.cleanSecond, h.cleanCount = second, 0
+	// End times arrive slightly out of order, so a time in the previous second does not restart the count.
+	second := ended / 1000
+	if second != h.cleanSecond && second != h.cleanSecond-1 {
+		h.cleanSecond = second
+		h.cleanCount = 0
 	}
 	h.cleanCount++
 	return h.cleanCount <= cleanPerSecond && h.stats.Bytes < h.cfg.MaxBytes/4
@@ -99,7 +101,9 @@ func (h *History) spillTraces(all bool) {
 	old := map[string]*trace{}
 	h.mu.Lock()
 	for xid, t := range h.traces {
-		if age := now - t.since; all || max(age, -age) >= flushEvery.Milliseconds() {
+		age := now - t.since
+		age = max(age, -age) // A trace whose time is in the future must be spilled too.
+		if all || age >= flushEvery.Milliseconds() {
 			old[xid] = t
 			delete(h.traces, xid)
 		}
@@ -129,8 +133,11 @@ func (h *History) queueFragment(f record, at int64, limit int) {
 // among notes, because nothing else in a Batch describes them.
 func (h *History) recordActions(notes []storage.Note) {
 	for _, n := range notes {
+		if n.Kind != storage.NoteAudit {
+			continue
+		}
 		var r operator.Record
-		if n.Kind != storage.NoteAudit || json.Unmarshal([]byte(n.Value), &r) != nil || r.XID == "" {
+		if json.Unmarshal([]byte(n.Value), &r) != nil || r.XID == "" {
 			continue
 		}
 		e := entry{

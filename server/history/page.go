@@ -80,7 +80,9 @@ func parseCursor(text string) (cursor, error) {
 func (o ordering) arrange(page *operator.History, limit int) bool {
 	slices.SortFunc(page.Items, func(a, b operator.Finished) int { return o.cursorOf(&b).compare(o.cursorOf(&a)) })
 	for i := len(page.Items) - 1; i > 0; i-- {
-		if kept, other := &page.Items[i-1], &page.Items[i]; o.cursorOf(kept) == o.cursorOf(other) {
+		kept := &page.Items[i-1]
+		other := &page.Items[i]
+		if o.cursorOf(kept) == o.cursorOf(other) {
 			kept.Timeline = combine(kept.Timeline, other.Timeline)
 		}
 	}
@@ -112,7 +114,8 @@ func (o ordering) boundEvents(page *operator.History) {
 // endAt ends the page at c: it removes the items that are listed after c, and sets page.Next. If the page already ends
 // earlier, it keeps that end.
 func (o ordering) endAt(page *operator.History, c cursor) {
-	if next, _ := parseCursor(page.Next); page.Next != "" && next.compare(c) > 0 {
+	next, _ := parseCursor(page.Next)
+	if page.Next != "" && next.compare(c) > 0 {
 		c = next
 	}
 	page.Items = slices.DeleteFunc(page.Items, func(f operator.Finished) bool { return o.cursorOf(&f).compare(c) < 0 })
@@ -124,10 +127,15 @@ func Merge(pages []operator.History, f *operator.HistoryFilter) operator.History
 	o := orderOf(f)
 	all := operator.History{Items: []operator.Finished{}, Coverage: pages[0].Coverage}
 	for i := range pages {
-		all.Items, all.Coverage = append(all.Items, pages[i].Items...), union(all.Coverage, pages[i].Coverage)
+		all.Items = append(all.Items, pages[i].Items...)
+		all.Coverage = union(all.Coverage, pages[i].Coverage)
 	}
+	// The combined page is complete only as far as every node's page reaches.
 	for i := range pages {
-		if c, err := parseCursor(pages[i].Next); err == nil && pages[i].Next != "" {
+		if pages[i].Next == "" {
+			continue
+		}
+		if c, err := parseCursor(pages[i].Next); err == nil {
 			o.endAt(&all, c)
 		}
 	}

@@ -32,7 +32,9 @@ func (w *writer) enforceBounds(ctx context.Context) error {
 	}
 	// w.usedBytes does not include the recent writes of other nodes. So prune after some growth too, which measures the
 	// size again.
-	if budget := w.budget(spare); w.used > budget || w.used-w.usedAtPrune > budget/slack || time.Since(w.prunedAt) > pruneEvery {
+	budget := w.budget(spare)
+	hasGrown := w.used-w.usedAtPrune > budget/slack
+	if w.used > budget || hasGrown || time.Since(w.prunedAt) > pruneEvery {
 		if err := w.prune(ctx, spare); err != nil {
 			return err
 		}
@@ -62,7 +64,9 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 	var victims []archive.Block
 	evict := func(class int) {
 		b := &blocks[class][0]
-		victims, blocks[class], sizes[class] = append(victims, *b), blocks[class][1:], sizes[class]-b.Bytes
+		victims = append(victims, *b)
+		blocks[class] = blocks[class][1:]
+		sizes[class] -= b.Bytes
 		w.own.Since[class] = max(w.own.Since[class], lastOf(b)+1)
 	}
 	for class, oldest := range w.h.cfg.oldest() {
@@ -72,11 +76,16 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 	}
 	// Delete commits first, and never delete a block of failures before an older block of commits. But let the commits
 	// keep a quarter of the budget.
-	for budget := w.budget(spare); sizes[committed]+sizes[failed] > budget-budget/slack; {
-		good, bad := blocks[committed], blocks[failed]
-		if len(bad) == 0 || len(good) > 0 && (sizes[committed] > budget/4 || good[0].ID < bad[0].ID) {
+	budget := w.budget(spare)
+	for sizes[committed]+sizes[failed] > budget-budget/slack {
+		switch {
+		case len(blocks[failed]) == 0:
 			evict(committed)
-		} else {
+		case len(blocks[committed]) == 0:
+			evict(failed)
+		case sizes[committed] > budget/4, blocks[committed][0].ID < blocks[failed][0].ID:
+			evict(committed)
+		default:
 			evict(failed)
 		}
 	}
@@ -90,17 +99,20 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 
 // inventory lists the blocks of each class, oldest first, and their total sizes. Loose blocks count as failures.
 func (w *writer) inventory(ctx context.Context) (blocks [classes][]archive.Block, sizes [classes]int64, err error) {
-	for r := (archive.Range{Before: math.MaxInt64, Until: math.MaxInt64, Limit: listLimit}); ; {
+	r := archive.Range{Before: math.MaxInt64, Until: math.MaxInt64, Limit: listLimit}
+	for {
 		list, err := w.h.cfg.Archive.List(ctx, r)
 		if err != nil {
 			return blocks, sizes, err
 		}
 		for _, b := range list {
 			r.Before = b.ID
-			if b.ID >= firstBlockID {
-				class := min(max(b.Class, committed), failed)
-				blocks[class], sizes[class] = append(blocks[class], b), sizes[class]+b.Bytes
+			if b.ID < firstBlockID { // This block is a checkpoint.
+				continue
 			}
+			class := min(max(b.Class, committed), failed)
+			blocks[class] = append(blocks[class], b)
+			sizes[class] += b.Bytes
 		}
 		if len(list) < r.Limit {
 			slices.Reverse(blocks[committed])

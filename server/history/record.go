@@ -104,7 +104,7 @@ func (in *reader) more() bool { return in.valid && in.at < len(in.raw) }
 
 func (in *reader) number() int64 {
 	n, size := binary.Varint(in.raw[in.at:])
-	in.at = in.at + max(size, 0)
+	in.at += max(size, 0)
 	in.valid = in.valid && size > 0
 	return n
 }
@@ -126,9 +126,16 @@ func eachRecord(raw []byte, f func(*record)) (valid bool) {
 	var r record
 	for in.more() {
 		duration := in.number()
-		r.ended, r.timeout, r.outcome = in.number(), in.number(), protocol.GlobalStatus(in.number())
-		r.application, r.group, r.name, r.participants, r.xid = in.text(), in.text(), in.text(), in.text(), in.text()
-		r.began, r.labels = r.ended-duration, storage.Labels(in.text())
+		r.ended = in.number()
+		r.began = r.ended - duration
+		r.timeout = in.number()
+		r.outcome = protocol.GlobalStatus(in.number())
+		r.application = in.text()
+		r.group = in.text()
+		r.name = in.text()
+		r.participants = in.text()
+		r.xid = in.text()
+		r.labels = storage.Labels(in.text())
 		if in.valid {
 			f(&r)
 		}

@@ -117,7 +117,10 @@ func (s *summary) add(r *record) {
 	}
 	c.Count++
 	if ended := utc(r.ended); !ended.Before(c.Ended) {
-		c.XID, c.Ended, c.Message = strings.Clone(r.xid), ended, strings.Clone(message)
+		// The latest rollback is the example for its cause.
+		c.XID = strings.Clone(r.xid)
+		c.Ended = ended
+		c.Message = strings.Clone(message)
 	}
 	switch {
 	case slices.Contains(c.Names, r.name):
@@ -179,12 +182,17 @@ func isAlphanumeric(c byte) bool {
 
 // isVariable reports whether a word looks like a number or an id. A part of a UUID may have no digit, as in "beef".
 func isVariable(word string) bool {
-	return strings.ContainsAny(word, "0123456789") || len(word) >= 4 && strings.TrimLeft(word, "abcdefABCDEF") == ""
+	if strings.ContainsAny(word, "0123456789") {
+		return true
+	}
+	return len(word) >= 4 && strings.TrimLeft(word, "abcdefABCDEF") == ""
 }
 
 // wordsBeforeStatus are the words that typically precede an HTTP status code in a message.
 var wordsBeforeStatus = []string{"status", "statuscode", "code", "http", "returned", "answered"}
 
+// isStatusCode reports whether word looks like an HTTP status code, given the previous word of the message.
 func isStatusCode(previous, word string) bool {
-	return len(word) == 3 && strings.Trim(word, "0123456789") == "" && slices.Contains(wordsBeforeStatus, strings.ToLower(previous))
+	threeDigits := len(word) == 3 && strings.Trim(word, "0123456789") == ""
+	return threeDigits && slices.Contains(wordsBeforeStatus, strings.ToLower(previous))
 }

@@ -46,36 +46,44 @@ func (h *History) Search(ctx context.Context, f operator.HistoryFilter) (operato
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	s, err := newSearch(f, h.cfg.oldest())
-	if err == nil {
-		err = h.withArchive(ctx, func() (err error) {
-			s.page.Coverage, err = h.writer.coverage(ctx)
-			return err
-		})
+	if err != nil {
+		return s.page, err
 	}
-	if err == nil {
-		err = s.run(ctx, h)
+	err = h.withArchive(ctx, func() (err error) {
+		s.page.Coverage, err = h.writer.coverage(ctx)
+		return err
+	})
+	if err != nil {
+		return s.page, err
 	}
-	if err == nil && s.continuesWithDemoted() {
+	if err := s.run(ctx, h); err != nil {
+		return s.page, err
+	}
+	if s.continuesWithDemoted() {
 		s.startAt(cursor{demoted: true, ended: endOfTime})
-		err = s.run(ctx, h)
+		if err := s.run(ctx, h); err != nil {
+			return s.page, err
+		}
 	}
-	if err == nil {
-		s.addTimelines(ctx, h)
-	}
-	return s.page, err
+	s.addTimelines(ctx, h)
+	return s.page, nil
 }
 
 // newSearch prepares a search for f. It returns a search even if it also returns an error for an invalid cursor.
 func newSearch(f operator.HistoryFilter, oldest [classes]int64) (*search, error) {
 	s := &search{HistoryFilter: f, oldest: oldest, page: operator.History{Items: []operator.Finished{}}, attached: map[string]string{}}
-	s.Key, s.Name, s.Cause = protocol.Truncate(f.Key, protocol.MaxBusinessKey), clip(f.Name), strings.ToLower(f.Cause)
+	s.Key = protocol.Truncate(f.Key, protocol.MaxBusinessKey)
+	s.Name = clip(f.Name)
+	s.Cause = strings.ToLower(f.Cause)
 	s.order = orderOf(&f)
 	s.floor = cursor{demoted: true}
 	for class := range s.oldest {
 		s.oldest[class] = max(s.oldest[class], f.Since.UnixMilli(), firstBlockID>>serialBits)
 	}
-	if f.Failed || f.Cause != "" || f.CauseID != "" || len(f.Statuses) > 0 && !slices.Contains(f.Statuses, protocol.StatusCommitted.String()) {
-		s.oldest[committed] = math.MaxInt64
+	onlyFailures := f.Failed || f.Cause != "" || f.CauseID != ""
+	excludesCommitted := len(f.Statuses) > 0 && !slices.Contains(f.Statuses, protocol.StatusCommitted.String())
+	if onlyFailures || excludesCommitted {
+		s.oldest[committed] = math.MaxInt64 // No committed transaction can match.
 	}
 	from, err := parseCursor(f.Cursor)
 	s.startAt(from)
@@ -96,7 +104,9 @@ func (s *search) startAt(from cursor) {
 // continuesWithDemoted reports whether the second run is needed. That is so if the first run has reached the end of the
 // history, and this page or an earlier page may have skipped demoted records.
 func (s *search) continuesWithDemoted() bool {
-	return s.order.demotes && !s.from.demoted && s.page.Next == "" && (s.passedDemoted || s.Cursor != "")
+	firstRunComplete := !s.from.demoted && s.page.Next == ""
+	mayHaveSkipped := s.passedDemoted || s.Cursor != ""
+	return s.order.demotes && firstRunComplete && mayHaveSkipped
 }
 
 // run reads blocks, newest first, until no older block can change the page or pageTime has passed.
@@ -109,21 +119,28 @@ func (s *search) run(ctx context.Context, h *History) error {
 		s.warned = newWarned(s, h)
 		r.Term = cmp.Or(r.Term, longTerm)
 	}
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		list, err := h.list(ctx, r)
 		if err != nil {
 			return err
 		}
 		for i := range list {
 			b := &list[i]
-			switch last := lastOf(b); {
-			case last < max(s.floor.ended, s.oldest[failed]), s.XID != "" && len(s.page.Items) > 0:
+			last := lastOf(b)
+			tooOld := last < max(s.floor.ended, s.oldest[failed])
+			foundXID := s.XID != "" && len(s.page.Items) > 0
+			if tooOld || foundXID {
 				return nil
-			case i > 0 && last+1 < s.from.ended && s.XID == "" && time.Since(began) > pageTime:
+			}
+			// The page may end early only if the next page would start further back than this run did.
+			madeProgress := i > 0 && last+1 < s.from.ended
+			if madeProgress && s.XID == "" && time.Since(began) > pageTime {
 				s.order.endAt(&s.page, cursor{demoted: s.from.demoted, ended: last + 1})
 				return nil
-			case b.Class == loose, b.Class == committed && last < s.oldest[committed]:
-			default:
+			}
+			commitsTooOld := b.Class == committed && last < s.oldest[committed]
+			if b.Class != loose && !commitsTooOld {
 				if err := s.read(ctx, h, b, r.Term); err != nil {
 					return err
 				}
@@ -161,13 +178,18 @@ func (s *search) mayMatch(ctx context.Context, b *archive.Block, term archive.Te
 
 // read adds the matches in a block to the page.
 func (s *search) read(ctx context.Context, h *History, b *archive.Block, term archive.Term) error {
-	if may, err := s.mayMatch(ctx, b, term); err != nil || !may {
+	mayMatch, err := s.mayMatch(ctx, b, term)
+	if err != nil {
 		return err
 	}
+	if !mayMatch {
+		return nil
+	}
+
 	var previous record
 	var matches []record
 	fragments := map[string]string{}
-	err := h.unpack(ctx, b, &s.page.Coverage, func(r *record) {
+	err = h.unpack(ctx, b, &s.page.Coverage, func(r *record) {
 		if r.isFragment() {
 			previous = *r
 		} else if s.matches(r) && s.inRange(r) {
@@ -177,9 +199,16 @@ func (s *search) read(ctx context.Context, h *History, b *archive.Block, term ar
 			}
 		}
 	})
-	if err == nil && s.warned != nil {
-		matches, err = s.warned.keep(ctx, matches)
+	if err != nil {
+		return err
 	}
+	if s.warned != nil {
+		matches, err = s.warned.keep(ctx, matches)
+		if err != nil {
+			return err
+		}
+	}
+
 	for i := range matches {
 		f := matches[i].export()
 		s.page.Items = append(s.page.Items, f)
@@ -188,17 +217,20 @@ func (s *search) read(ctx context.Context, h *History, b *archive.Block, term ar
 	if s.order.arrange(&s.page, s.Limit) {
 		s.floor = s.order.cursorOf(&s.page.Items[s.Limit-1])
 	}
-	return err
+	return nil
 }
 
 // unpack reads block b and calls f with each of its records. A damaged block is not an error, but is added to c as a
 // gap.
 func (h *History) unpack(ctx context.Context, b *archive.Block, c *operator.Coverage, f func(*record)) error {
 	data, err := h.read(ctx, b)
-	if err == nil && data != nil && !unpack(data, f) {
+	if err != nil {
+		return err
+	}
+	if data != nil && !unpack(data, f) {
 		c.Gaps = addGap(c.Gaps, gap(b.First, lastOf(b), operator.GapDamaged))
 	}
-	return err
+	return nil
 }
 
 // inRange reports whether a matching record belongs to this run, and can still enter the page.
@@ -208,16 +240,28 @@ func (s *search) inRange(r *record) bool {
 	return at.demoted == s.from.demoted && at.compare(s.from) < 0 && at.compare(s.floor) > 0
 }
 
+// matches reports whether r meets every condition of the filter. An empty condition matches every record.
 func (s *search) matches(r *record) bool {
-	is := func(want, have string) bool { return want == "" || want == have }
-	return r.ended >= s.oldest[r.class()] &&
-		is(s.XID, r.xid) && is(s.Name, r.name) && is(s.Application, r.application) && is(s.Group, r.group) &&
-		(s.Resource == "" || r.labels.MayHaveResource(s.Resource)) &&
-		(s.BeganBefore.IsZero() || r.began < s.BeganBefore.UnixMilli()) &&
-		(s.Key == "" || s.Key == r.key()) &&
-		(is(s.Service, r.application) || slices.Contains(slices.Collect(r.services()), s.Service)) &&
-		(len(s.Statuses) == 0 || slices.Contains(s.Statuses, r.outcome.String())) &&
-		(s.Search == "" || operator.MatchesKey(r.key(), s.Search) || operator.MatchesName(r.name, s.Search)) &&
-		(s.CauseID == "" || s.CauseID == causeID(r.cause())) &&
-		(s.Cause == "" || strings.Contains(strings.ToLower(r.cause()), s.Cause))
+	switch {
+	case r.ended < s.oldest[r.class()],
+		s.XID != "" && s.XID != r.xid,
+		s.Name != "" && s.Name != r.name,
+		s.Application != "" && s.Application != r.application,
+		s.Group != "" && s.Group != r.group,
+		s.Resource != "" && !r.labels.MayHaveResource(s.Resource),
+		!s.BeganBefore.IsZero() && r.began >= s.BeganBefore.UnixMilli(),
+		s.Key != "" && s.Key != r.key(),
+		s.Service != "" && !r.involves(s.Service),
+		len(s.Statuses) > 0 && !slices.Contains(s.Statuses, r.outcome.String()),
+		s.Search != "" && !operator.MatchesKey(r.key(), s.Search) && !operator.MatchesName(r.name, s.Search),
+		s.CauseID != "" && s.CauseID != causeID(r.cause()),
+		s.Cause != "" && !strings.Contains(strings.ToLower(r.cause()), s.Cause):
+		return false
+	}
+	return true
+}
+
+// involves reports whether service is the initiator or a participant of the transaction.
+func (r *record) involves(service string) bool {
+	return service == r.application || slices.Contains(slices.Collect(r.services()), service)
 }

@@ -58,7 +58,8 @@ func assemble(entries []entry, uncertain bool) *operator.Timeline {
 	a := newAssembly(entries, uncertain)
 	a.Incomplete = !a.ended
 	if a.Omitted == 0 { // If entries were omitted, any entry that seems lost may be among them.
-		a.Incomplete = !a.ended || !a.decided && !a.Saga
+		lacksDecision := !a.decided && !a.Saga
+		a.Incomplete = !a.ended || lacksDecision
 		for _, p := range a.order {
 			a.addLostEnd(p)
 		}
@@ -92,7 +93,7 @@ func (a *assembly) timeline() *operator.Timeline {
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
 	events, omitted := shorten(a.Events)
 	a.Events = events
-	a.Omitted = a.Omitted + omitted
+	a.Omitted += omitted
 	markLostBranches(&a.Timeline)
 	return &a.Timeline
 }
@@ -103,9 +104,11 @@ func (a *assembly) add(e entry) {
 		return
 	}
 	a.rounds = max(a.rounds, e.count)
-	switch p := a.branches[e.branch]; e.kind {
+	p := a.branches[e.branch]
+	switch e.kind {
 	case kindEnd, kindSagaEnd:
-		a.ended, a.Saga = true, e.kind == kindSagaEnd
+		a.ended = true
+		a.Saga = e.kind == kindSagaEnd
 	case kindMaxRounds: // This entry only preserves the count of rounds, which an operator's retry resets.
 	case kindHazard:
 		branch, _ := strconv.ParseInt(e.label(extraBranch), 10, 64)
@@ -123,7 +126,8 @@ func (a *assembly) add(e entry) {
 		}
 		a.Events = append(a.Events, operator.Event{At: utc(e.at), Kind: e.kind, Branch: e.branch, Detail: e.detail})
 	case operator.EventCommitDecided, operator.EventRollbackDecided:
-		a.decided, a.Events = true, append(a.Events, p.event(e))
+		a.decided = true
+		a.Events = append(a.Events, p.event(e))
 	case operator.EventRegistered, operator.EventStarted:
 		p.first = e
 		// By default, saga engines do not report successful steps. But the report of a failure can be lost, so the
@@ -172,7 +176,9 @@ func (a *assembly) addResult(p *progress, e entry) {
 	case failureOf[e.kind] != "" && e.at > 0:
 		event.Attempts = p.failures + 1
 	}
-	p.last, p.place, a.Events = e.kind, len(a.Events), append(a.Events, event)
+	p.last = e.kind
+	p.place = len(a.Events)
+	a.Events = append(a.Events, event)
 }
 
 // addLostEnd adds a final event for a branch whose last entry is missing, and marks the timeline as incomplete. The
@@ -182,11 +188,16 @@ func (a *assembly) addLostEnd(p *progress) {
 	e := p.first
 	e.at = 0
 	e.detail = ""
-	switch reported := stepEvents[e.status]; {
-	case e.kind == operator.EventStarted && reported != "" && reported != p.last:
+	reported := stepEvents[e.status]
+	stepResultLost := e.kind == operator.EventStarted && reported != "" && reported != p.last
+	isBranch := !a.Saga && e.branch != 0
+	branchResultLost := isBranch && (p.last == "" || isFailure(p.last))
+	// The saga has ended, so a failed compensation cannot have been the last attempt.
+	compensationLost := p.last == operator.EventCompensationFailed
+	switch {
+	case stepResultLost:
 		e.kind = reported
-	case !a.Saga && e.branch != 0 && (p.last == "" || isFailure(p.last)),
-		p.last == operator.EventCompensationFailed: // The saga has ended, so this cannot have been the last attempt.
+	case branchResultLost, compensationLost:
 		e.kind = operator.EventUnknown
 	default:
 		return
@@ -240,9 +251,12 @@ func isUnverifiedCall(h operator.TimelineHazard) bool {
 // addHazard adds h to a timeline, unless it is a duplicate or the timeline already has maxHazards. Unverified calls are
 // kept last and are dropped first, so that routine calls to Java cannot displace a more serious hazard.
 func addHazard(t *operator.Timeline, h operator.TimelineHazard) {
+	isDuplicate := func(known operator.TimelineHazard) bool { return known.Kind == h.Kind && known.Cause == h.Cause }
+	if slices.ContainsFunc(t.Hazards, isDuplicate) {
+		return
+	}
 	firstCall := slices.IndexFunc(t.Hazards, isUnverifiedCall)
 	switch {
-	case slices.ContainsFunc(t.Hazards, func(known operator.TimelineHazard) bool { return known.Kind == h.Kind && known.Cause == h.Cause }):
 	case firstCall >= 0 && !isUnverifiedCall(h):
 		t.MoreHazards = t.MoreHazards || len(t.Hazards) >= maxHazards
 		t.Hazards = slices.Insert(t.Hazards, firstCall, h)
@@ -270,7 +284,7 @@ func markLostBranches(t *operator.Timeline) {
 // combine merges two nodes' timelines of one transaction. It takes the events from the more complete timeline, and the
 // hazards from both, because each hazard is known to only one node. Either argument may be nil.
 func combine(a, b *operator.Timeline) *operator.Timeline {
-	if a == nil || b != nil && (a.Incomplete && !b.Incomplete || a.Incomplete == b.Incomplete && len(b.Events) > len(a.Events)) {
+	if a == nil || b != nil && isMoreComplete(b, a) {
 		a, b = b, a
 	}
 	if b == nil {
@@ -286,4 +300,12 @@ func combine(a, b *operator.Timeline) *operator.Timeline {
 	both.Events = slices.Clone(a.Events)
 	markLostBranches(&both)
 	return &both
+}
+
+// isMoreComplete reports whether a is a better copy of a timeline than b.
+func isMoreComplete(a, b *operator.Timeline) bool {
+	if a.Incomplete != b.Incomplete {
+		return b.Incomplete
+	}
+	return len(a.Events) > len(b.Events)
 }

@@ -44,8 +44,16 @@ type mark struct {
 // eventful reports whether a Batch may contain timeline events. A branch registration does not count: the branch stores
 // its registration time, so that event is added later.
 func eventful(before *storage.State, b *storage.Batch) bool {
-	return before.Exists() && (before.Global.Status != protocol.StatusBegin ||
-		b.Global != nil && b.Global.Status != protocol.StatusBegin || len(b.Change) > 0 && txn.IsSaga(before))
+	switch {
+	case !before.Exists():
+		return false
+	case before.Global.Status != protocol.StatusBegin: // The transaction is already decided.
+		return true
+	case b.Global != nil && b.Global.Status != protocol.StatusBegin: // b decides it.
+		return true
+	default:
+		return len(b.Change) > 0 && txn.IsSaga(before) // b reports a step of a saga.
+	}
 }
 
 // isNotable reports whether b shows that the transaction is not a clean commit. b must satisfy mayHaveEvents, or end
@@ -191,7 +199,11 @@ func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, now 
 	for _, c := range b.Change {
 		step := before.Branch(c.ID)
 		kind := stepEvents[c.Status]
-		if step != nil && kind != "" && (step.Status != c.Status || isFailure(kind) && now.rounds < maxRounds) {
+		if step == nil || kind == "" {
+			continue
+		}
+		recordsRepeats := isFailure(kind) && now.rounds < maxRounds
+		if step.Status != c.Status || recordsRepeats {
 			t.add(now, kind, step)
 		}
 	}
@@ -206,7 +218,7 @@ func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, now 
 func (t *trace) addFailures(before, after *storage.State, now mark, kind operator.EventKind) {
 	// The evidence stores times in whole seconds, so a quick retry may leave it unchanged. Detect such a retry from the
 	// state.
-	repeated := txn.Attempts(after) > txn.Attempts(before) || txn.Parked(after) && !txn.Parked(before) && !txn.IsStopped(after)
+	repeated := txn.Attempts(after) > txn.Attempts(before) || newlyParked(before, after)
 	if after.Global.Evidence == before.Global.Evidence && (!repeated || txn.IsSaga(after)) {
 		return
 	}
@@ -214,14 +226,25 @@ func (t *trace) addFailures(before, after *storage.State, now mark, kind operato
 	problems := txn.Problems(after)
 	for i, p := range problems {
 		sameBranch := func(other txn.Problem) bool { return other.Branch == p.Branch }
-		isNew := p.At/1000 == now.at/1000 && !slices.ContainsFunc(problems[:i], sameBranch)
-		if isNew && (now.rounds <= maxRounds || p.Final() || !slices.ContainsFunc(earlier, sameBranch)) {
+		sameSecond := p.At/1000 == now.at/1000
+		isNew := sameSecond && !slices.ContainsFunc(problems[:i], sameBranch)
+		if !isNew {
+			continue
+		}
+		// After maxRounds, record only a final failure, or a failure of a branch that had none before.
+		if now.rounds <= maxRounds || p.Final() || !slices.ContainsFunc(earlier, sameBranch) {
 			now.detail = hideCredentials(p.Why(), after)
 			t.add(now, kind, after.Branch(p.Branch))
 		}
 	}
 }
 
+// newlyParked reports whether the transaction has just begun to wait for an operator, other than by being stopped.
+func newlyParked(before, after *storage.State) bool {
+	return txn.Parked(after) && !txn.Parked(before) && !txn.IsStopped(after)
+}
+
+// hideCredentials removes the credentials from each resource id of s that occurs in text.
 func hideCredentials(text string, s *storage.State) string {
 	seen := map[string]bool{}
 	for i := range s.Branches {
@@ -262,7 +285,9 @@ func (t *trace) entries() []entry {
 		e.branch = b.ID
 		e.mode = b.Type
 		e.status = b.Status
-		e.service, e.subject, e.tables = protocol.Truncate(b.Service(), maxName), b.ResourceID, tablesOf(b)
+		e.service = protocol.Truncate(b.Service(), maxName)
+		e.subject = b.ResourceID
+		e.tables = tablesOf(b)
 		if b.Type != protocol.TypeSaga {
 			// A saga step's name, such as "order@1#pay", would be mistaken for an address with credentials.
 			e.subject = protocol.HideCredentials(e.subject)

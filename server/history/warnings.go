@@ -37,9 +37,13 @@ func (r *record) hasHazard(warning string) (at int64, ok bool) {
 		return 0, false
 	}
 	for _, e := range appendEntries(nil, r.name) {
+		if e.kind != kindHazard {
+			continue
+		}
 		// Every call to Java is unverified. Count such calls as harmless, or they would bury the real damage.
 		harmless := ext.HazardKind(e.subject).Harmless() || e.subject == string(ext.HazardUnverifiedCall)
-		if e.kind == kindHazard && (warning == operator.AnyWarning || warning == e.subject || warning == operator.PossibleDamage && !harmless) {
+		matchesDamage := warning == operator.PossibleDamage && !harmless
+		if warning == operator.AnyWarning || warning == e.subject || matchesDamage {
 			return e.at, true
 		}
 	}
@@ -102,12 +106,13 @@ func (w *warned) keep(ctx context.Context, records []record) ([]record, error) {
 	return slices.DeleteFunc(records, func(r record) bool { return !w.xids[r.xid] }), nil
 }
 
+// readBackTo continues scan back to the time from, and adds the matching hazards to the index.
 func (w *warned) read(ctx context.Context, scan *looseScan, from int64) error {
 	for b, err := range scan.downTo(ctx, from) {
-		if err == nil {
-			err = scan.h.unpack(ctx, b, &w.search.page.Coverage, w.add)
-		}
 		if err != nil {
+			return err
+		}
+		if err := scan.h.unpack(ctx, b, &w.search.page.Coverage, w.add); err != nil {
 			return err
 		}
 	}

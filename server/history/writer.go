@@ -52,7 +52,10 @@ type replaced struct {
 // closes the archive.
 func (w *writer) flush(ctx context.Context, last bool) (err error) {
 	if last {
-		defer func() { w.closed, err = true, errors.Join(err, w.h.cfg.Archive.Close()) }()
+		defer func() {
+			err = errors.Join(err, w.h.cfg.Archive.Close())
+			w.closed = true
+		}()
 	}
 	// Load the checkpoints at the first flush, and again after a flush has failed.
 	if w.own == nil || w.h.Stats().Err != nil {
@@ -87,7 +90,9 @@ func (w *writer) drain(ctx context.Context) (err error) {
 	}
 	h.queue = [loose + 1][]*chunk{}
 	h.gaps = nil
-	if now := time.Now().UnixMilli(); h.cfg.Nodes != nil && now-reached.Time >= heartbeat {
+	// An idle node of a shared store still advances its position, which renews its checkpoint.
+	now := time.Now().UnixMilli()
+	if h.cfg.Nodes != nil && now-reached.Time >= heartbeat {
 		reached.Time = now
 	}
 	h.mu.Unlock()
@@ -97,14 +102,15 @@ func (w *writer) drain(ctx context.Context) (err error) {
 	defer func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.queued = h.queued - bytes
-		h.stats.Written = h.stats.Written + count
+		h.queued -= bytes
+		h.stats.Written += count
+		// Put the unwritten chunks back in front of the chunks that were queued in the meantime.
 		for class := range queue {
 			h.queue[class] = slices.Concat(queue[class], h.queue[class])
 		}
 	}()
 	for _, class := range []int{loose, failed, committed} {
-		for ; len(queue[class]) > 0; queue[class] = queue[class][1:] {
+		for len(queue[class]) > 0 {
 			c := queue[class][0]
 			if err := w.write(ctx, c); err != nil {
 				return err
@@ -113,6 +119,7 @@ func (w *writer) drain(ctx context.Context) (err error) {
 			if class != loose {
 				count += c.count
 			}
+			queue[class] = queue[class][1:]
 		}
 	}
 	w.own.Reached = reached
@@ -133,11 +140,16 @@ func (w *writer) write(ctx context.Context, c *chunk) error {
 		*t = tail{}
 	}
 	b, err := w.put(ctx, c)
-	if err == nil && len(c.raw) < blockBytes/2 {
-		t.class, t.raw, t.parts = c.class, append(t.raw, c.raw...), append(t.parts, b)
+	if err != nil {
+		return err
+	}
+	if len(c.raw) < blockBytes/2 {
+		t.class = c.class
+		t.raw = append(t.raw, c.raw...)
+		t.parts = append(t.parts, b)
 		t.added(c.count, c.first, c.last)
 	}
-	return err
+	return nil
 }
 
 // put stores a chunk as a block, and returns that block without its filter and data.
@@ -154,7 +166,8 @@ func (w *writer) put(ctx context.Context, c *chunk) (archive.Block, error) {
 
 // delete removes blocks in small batches, so that it never keeps the database busy for long.
 func (w *writer) delete(ctx context.Context, blocks []archive.Block) error {
-	for some := range slices.Chunk(blocks, 32) {
+	const batchSize = 32
+	for some := range slices.Chunk(blocks, batchSize) {
 		if err := w.h.cfg.Archive.Delete(ctx, some); err != nil {
 			return err
 		}

@@ -76,11 +76,7 @@ func (r *Router) swapped(leader string, head map[string]string, err error) error
 func swap(c *coordinator.Coordinator, text string, reply coordinator.Replier) {
 	ctx, cancel := context.WithTimeout(context.Background(), swapTimeout)
 	defer cancel()
-	var s swapRequest
-	err := json.Unmarshal([]byte(text), &s)
-	if err == nil {
-		err = c.SwapNote(ctx, s.Old, s.Note)
-	}
+	err := applySwap(ctx, c, text)
 	answer := ext.Note{State: ext.NoteDone}
 	switch {
 	case errors.Is(err, storage.ErrMoved):
@@ -91,4 +87,13 @@ func swap(c *coordinator.Coordinator, text string, reply coordinator.Replier) {
 		answer = ext.Note{State: err.Error(), Store: protocol.Unwritten}
 	}
 	reply(&protocol.BranchRegisterResult{TxResult: protocol.OK()}, answer.Head())
+}
+
+// applySwap decodes a swapRequest from its JSON text, and executes it.
+func applySwap(ctx context.Context, c *coordinator.Coordinator, text string) error {
+	var s swapRequest
+	if err := json.Unmarshal([]byte(text), &s); err != nil {
+		return err
+	}
+	return c.SwapNote(ctx, s.Old, s.Note)
 }

@@ -140,7 +140,7 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	stage := r.stage.Load()
 	if stage == parted && !isKeepAlive(m, head) {
 		var head map[string]string
-		if _, begins := m.(*protocol.GlobalBegin); begins && from.Qiao {
+		if _, isBegin := m.(*protocol.GlobalBegin); isBegin && from.Qiao {
 			head = ext.Failure{Leaving: true}.Head()
 		}
 		reply(coordinator.Elsewhere(m, "this node of the cluster is shutting down; ask another one"), head)
@@ -155,8 +155,8 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 // isKeepAlive reports whether m is a keep-alive. A stopping node forwards keep-alives until the very end, because their
 // client may have no other connection. Drain does not wait for keep-alives that arrive in the last stage.
 func isKeepAlive(m protocol.Message, head ext.Head) bool {
-	_, query := m.(*protocol.GlobalLockQuery)
-	return query && ext.OpOf(head) == ext.OpKeepAlive
+	_, isQuery := m.(*protocol.GlobalLockQuery)
+	return isQuery && ext.OpOf(head) == ext.OpKeepAlive
 }
 
 // waitDeadline returns the deadline for a request that starts to wait for a leader now. That is normally Patience from
@@ -226,7 +226,7 @@ func (r *Router) sendAway(q *request, node string) (attempt int) {
 func (r *Router) isBack(q *request, node string, attempt int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, away := r.away[node][q]; !away || q.attempts != attempt {
+	if _, pending := r.away[node][q]; !pending || q.attempts != attempt {
 		return false
 	}
 	delete(r.away[node], q)
@@ -242,7 +242,8 @@ var errSilent = errors.New("it no longer leads, and does not answer")
 // gone, its requests would wait until the connection times out, long after the election.
 func (r *Router) abandonStale() {
 	now := time.Now()
-	if address, _ := r.cfg.Election.Leader(); address != r.leader.address || r.leader.since.IsZero() {
+	address, _ := r.cfg.Election.Leader()
+	if address != r.leader.address || r.leader.since.IsZero() {
 		r.leader = leader{address, now}
 		r.leaderless.Store(nil)
 		r.unlinked.Store(nil)
@@ -274,8 +275,10 @@ func (r *Router) abandonStale() {
 // for a retry, as after a change of leader, and a retry is safe, q waits for another attempt instead.
 func (r *Router) answered(q *request, m protocol.Message, head map[string]string) {
 	again := ext.ParseFailure(head).Again
-	q.doubtful = q.doubtful || again != "" && again != protocol.Unwritten
-	if again == protocol.Unwritten || again != "" && coordinator.Repeatable(q.m, q.head) {
+	notCarriedOut := again == protocol.Unwritten
+	maybeCarriedOut := again != "" && !notCarriedOut
+	q.doubtful = q.doubtful || maybeCarriedOut
+	if notCarriedOut || maybeCarriedOut && coordinator.Repeatable(q.m, q.head) {
 		refusal, _ := protocol.ResultOf(m)
 		r.wait(q, errors.New(refusal.Message))
 		return
@@ -291,7 +294,8 @@ func (r *Router) lost(q *request, err error) {
 		r.wait(q, err)
 		return
 	}
-	r.finish(q, coordinator.Failed(q.m, fmt.Sprintf("the leader of the cluster has not answered, and may have carried out the request: %v", err)), q.unknownOutcomeHead())
+	why := fmt.Sprintf("the leader of the cluster has not answered, and may have carried out the request: %v", err)
+	r.finish(q, coordinator.Failed(q.m, why), q.unknownOutcomeHead())
 }
 
 // wait queues q for another attempt. It fails q instead if its deadline has passed or the node is stopping.
@@ -450,12 +454,12 @@ type Here struct{ router *Router }
 func (h Here) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	if c := h.router.local.Load(); c != nil {
 		action, _ := ext.ParseOperate(head)
-		if about, asks := m.(*protocol.GlobalStatusRequest); asks && action.JSON != "" {
-			operate(c, about.XID, action.JSON, reply)
+		if request, ok := m.(*protocol.GlobalStatusRequest); ok && action.JSON != "" {
+			operate(c, request.XID, action.JSON, reply)
 			return true
 		}
-		if carries, is := m.(*protocol.BranchRegister); is && ext.ParseNote(head).State != "" {
-			go swap(c, carries.ApplicationData, reply) // ends within swapTimeout
+		if request, ok := m.(*protocol.BranchRegister); ok && ext.ParseNote(head).State != "" {
+			go swap(c, request.ApplicationData, reply) // ends within swapTimeout
 			return true
 		}
 		return c.Handle(from, m, head, reply)
@@ -513,14 +517,18 @@ func (r *Router) Drain(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		early := r.pending[serving].Load()
-		switch {
-		case early+r.pending[parting].Load() > 0:
+		late := r.pending[parting].Load()
+		if early+late > 0 {
 			if early == 0 {
 				r.stage.CompareAndSwap(parting, parted)
 			}
-		case r.stage.Swap(parted) == parted:
-			// If the stage was not parted yet, a request may just have arrived, so check again.
-			return nil
+		} else {
+			// Return only if new requests were already being refused. Otherwise a request may just have arrived, so
+			// check again.
+			previous := r.stage.Swap(parted)
+			if previous == parted {
+				return nil
+			}
 		}
 		select {
 		case <-ctx.Done():

@@ -131,7 +131,8 @@ func (q *Queue) recheck() {
 
 // expire wakes the requests whose deadline has passed. Each gets one last try, regardless of its position in the line.
 func (q *Queue) expire(now int64) {
-	for _, w := range q.find(func(w *Waiter) bool { return w.AnswerBy <= now && (w.state == behind || w.state == blocked) }) {
+	isOverdue := func(w *Waiter) bool { return w.AnswerBy <= now && (w.state == behind || w.state == blocked) }
+	for _, w := range q.find(isOverdue) {
 		w.stopWaiting()
 		q.wake(w)
 	}
@@ -293,8 +294,10 @@ func (q *Queue) ahead(w *Waiter) (row storage.RowKey, xid string) {
 		if head == nil {
 			continue
 		}
-		own := w.XID != "" && (head.XID == w.XID || head.blocker == w.XID || q.hasGrant(w.XID, row))
-		if own {
+		// A transaction does not wait behind itself, behind a request that it blocks, or for a row that it has been
+		// granted.
+		maySkip := w.XID != "" && (head.XID == w.XID || head.blocker == w.XID || q.hasGrant(w.XID, row))
+		if maySkip {
 			continue
 		}
 		if head.state == blocked {
@@ -328,7 +331,10 @@ func (w *Waiter) firstRival(list []*Waiter, row storage.RowKey) *Waiter {
 		if other == w {
 			break
 		}
-		if !w.sharesWith(other, row) && (other.barging != barged || w.LocalLocks == OtherRows) {
+		if w.sharesWith(other, row) {
+			continue
+		}
+		if other.barging != barged || w.LocalLocks == OtherRows {
 			return other
 		}
 	}

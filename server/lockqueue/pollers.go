@@ -108,12 +108,16 @@ func (q *Queue) precedes(w *Waiter, row storage.RowKey, refusals int) *Waiter {
 	}
 	for _, other := range q.contenders(row) {
 		// A reservation whose try is in flight counts like a grant. Otherwise a steady stream of polls could starve it.
-		isNext := other.state == granted || other.beingTried() && other.Kind == Reservation && other.blocker != w.XID
+		reservationInFlight := other.beingTried() && other.Kind == Reservation && other.blocker != w.XID
+		isNext := other.state == granted || reservationInFlight
 		if !isNext || other.barging == barged || !w.competesWith(other, row) {
 			continue
 		}
+		if !other.Kind.actsForPoller() {
+			return other
+		}
 		senior := other.Kind == Placeholder && other.polls.refusals >= refusals+seniority
-		if !other.Kind.actsForPoller() || senior && q.contested(row) {
+		if senior && q.contested(row) {
 			return other
 		}
 	}
@@ -160,8 +164,11 @@ func (w *Waiter) awaitBarger(held *storage.LockHeld, now int64) {
 // endsByItself reports whether the conflict is with a grant rather than a stored lock, and one of the two sides is a
 // poller. A conflict of this kind ends no matter what the transactions do, so it cannot be part of a deadlock.
 func (q *Queue) endsByItself(w *Waiter, held *storage.LockHeld) bool {
+	if !isReservation(held) {
+		return false
+	}
 	keepsRow := func(other *Waiter) bool { return other.Kind.actsForPoller() && slices.Contains(other.Rows, held.Key) }
-	return isReservation(held) && (w.Kind.Polls() || slices.ContainsFunc(q.of[held.Holder.XID], keepsRow))
+	return w.Kind.Polls() || slices.ContainsFunc(q.of[held.Holder.XID], keepsRow)
 }
 
 // keepPlace creates or renews a placeholder for a poller that has just been refused. The placeholder waits in line on

@@ -15,11 +15,14 @@ import (
 type Queue struct {
 	// waiters holds all requests and grants, in no particular order.
 	waiters []*Waiter
-	// rows maps each row to its line of waiting requests, and grants maps it to its grants.
-	rows, grants map[storage.RowKey][]*Waiter
-	// of maps an XID to the transaction's requests and grants, and blocked maps it to the requests that the transaction
-	// blocks.
-	of, blocked map[string][]*Waiter
+	// lines maps each row to its line of waiting requests.
+	rows map[storage.RowKey][]*Waiter
+	// grants maps each row to its grants.
+	grants map[storage.RowKey][]*Waiter
+	// byXID maps an XID to the transaction's requests and grants.
+	of map[string][]*Waiter
+	// blockedBy maps an XID to the requests that the transaction blocks.
+	blocked map[string][]*Waiter
 	// arrivals counts the requests that have entered, and numbers them.
 	arrivals uint64
 	// lastRelease is the end of the list of lock releases.
@@ -84,7 +87,9 @@ func (q *Queue) Step(event Event) []Effect {
 	case Committing:
 		q.released(e.XID)
 	case Released:
-		q.cancel(filter(q.of[e.XID], func(w *Waiter) bool { return w.Kind == Reservation || w.Kind == Placeholder || w.state == granted }))
+		q.cancel(filter(q.of[e.XID], func(w *Waiter) bool {
+			return w.Kind == Reservation || w.Kind == Placeholder || w.state == granted
+		}))
 		q.released(e.XID)
 	case ReleaseHolder:
 		q.cancel(filter(q.of[e.XID], func(w *Waiter) bool { return w.Kind == Reservation && w.Holder == e.Holder }))
@@ -165,7 +170,8 @@ func (q *Queue) conflict(e Conflict) {
 	if mayWait {
 		q.awaitHandoff(e)
 	}
-	switch waits := mayWait && w.AnswerBy > e.Now; {
+	waits := mayWait && w.AnswerBy > e.Now
+	switch {
 	case waits && w.state == outside:
 		// The request went straight to the store, so the queue did not track releases for it. It enters the queue and
 		// is tried again, in case the lock is already gone.
@@ -208,7 +214,11 @@ func (q *Queue) awaitHandoff(e Conflict) {
 // free grants the rows that a try found free. A placeholder gets its grant silently, because no client waits for a
 // reply.
 func (q *Queue) free(w *Waiter, now int64) {
-	if !q.grant(w, now+w.Kind.Lease().Milliseconds()) || w.Kind == Placeholder {
+	leaseEnd := now + w.Kind.Lease().Milliseconds()
+	if !q.grant(w, leaseEnd) {
+		return
+	}
+	if w.Kind == Placeholder {
 		return
 	}
 	q.endWait(w)
@@ -220,8 +230,9 @@ func (q *Queue) free(w *Waiter, now int64) {
 func (q *Queue) leave(w *Waiter) {
 	q.endWait(w)
 	q.remove(w)
-	q.cancel(filter(q.of[w.XID], func(kept *Waiter) bool {
-		return kept.Kind == Placeholder || kept.Kind != Reservation && kept.state == granted
+	q.cancel(filter(q.of[w.XID], func(other *Waiter) bool {
+		isQueryGrant := other.Kind != Reservation && other.state == granted
+		return other.Kind == Placeholder || isQueryGrant
 	}))
 }
 

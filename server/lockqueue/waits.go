@@ -58,10 +58,11 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 			q.interrupt(cycle[i])
 			continue
 		}
-		switch lost := q.lostGrant(cycle); {
-		case lost < 0, lost == 0 && !w.canRestart():
+		lost := q.lostGrant(cycle)
+		switch {
+		case lost < 0, lost == 0 && !w.canRestart(): // No grant was lost, or w has lost it but cannot restart.
 			return deadlock.Describe(cycle)
-		case lost == 0:
+		case lost == 0: // w has lost its grant. It gets an ordinary conflict, and queues again.
 			w.giveWay()
 			return ""
 		case until <= now: // w does not wait, so the cycle needs no victim.
@@ -138,14 +139,17 @@ func (q *Queue) awaitDecision(e AwaitDecision) {
 	dependents := q.dependents(e.XID) // The graph does not contain requests that only wait in line, so they are checked here.
 	if e.Required && slices.ContainsFunc(dependents, func(w *Waiter) bool { return w.XID == holder }) {
 		for _, w := range dependents {
-			if wait := (deadlock.Wait{Holder: w.blocker, Key: string(w.waitedAt)}); q.isRevocable(wait) {
+			wait := deadlock.Wait{Holder: w.blocker, Key: string(w.waitedAt)}
+			if q.isRevocable(wait) {
 				q.revokeReadGrants(wait)
 				return // The client polls, so its next request finds any remaining cycle.
 			}
 		}
 	}
 	for _, w := range dependents {
-		if w.XID == holder || !e.Required && w.Kind != Placeholder && e.Now > w.halftime() {
+		closesCycle := w.XID == holder
+		mayTimeOut := w.Kind != Placeholder && e.Now > w.halftime()
+		if closesCycle || !e.Required && mayTimeOut {
 			yieldTo(w.XID)
 			return
 		}
@@ -180,13 +184,17 @@ func (q *Queue) noteRollback(holder storage.Lock, now int64) {
 // graph cannot see these deadlocks.
 func (q *Queue) yieldToRollbacks(now int64) {
 	for xid, since := range q.rollbacks {
-		if since > now-sharerGrace.Milliseconds() {
+		age := now - since
+		if age < sharerGrace.Milliseconds() {
 			continue
 		}
-		slow := since <= now-RollbackGrace.Milliseconds()
+		slow := age >= RollbackGrace.Milliseconds()
 		waiters := q.waitingFor(xid)
 		for _, w := range waiters {
-			if w.LocalLocks != NoRows && slow || w.LocalLocks == OtherRows && q.hasSharedGrant(w) {
+			switch {
+			case slow && w.LocalLocks != NoRows:
+				w.stopWaiting()
+			case w.LocalLocks == OtherRows && q.hasSharedGrant(w): // This client gets only sharerGrace.
 				w.stopWaiting()
 			}
 		}
@@ -201,7 +209,7 @@ func (q *Queue) yieldToRollbacks(now int64) {
 		}
 		// Keep the entry for a while after its last waiter has gone. On a shared store, a waiter may be in the middle
 		// of a try.
-		if len(waiters) == 0 && since < now-2*RollbackGrace.Milliseconds() {
+		if len(waiters) == 0 && age > 2*RollbackGrace.Milliseconds() {
 			delete(q.rollbacks, xid)
 		}
 	}

@@ -174,6 +174,21 @@ func (v values) set(name, value string) {
 	}
 }
 
+// setTime sets a parameter to a time in the format of RFC 3339, unless the time is zero.
+func (v values) setTime(name string, at time.Time) {
+	if !at.IsZero() {
+		v.set(name, at.Format(time.RFC3339Nano))
+	}
+}
+
+// setJSONList sets a parameter to a JSON array of strings, unless the list is empty.
+func (v values) setJSONList(name string, list []string) {
+	if len(list) > 0 {
+		text, _ := json.Marshal(list) // Encoding strings cannot fail.
+		v.set(name, string(text))
+	}
+}
+
 func (v values) page(limit int, cursor string) {
 	if limit > 0 {
 		v.set("limit", strconv.Itoa(limit))
@@ -229,34 +244,7 @@ func (c *Client) send(ctx context.Context, method, path string, q values, body [
 	}
 	answer, err := client.Do(r)
 	if err != nil {
-		if failed := new(url.Error); errors.As(err, &failed) {
-			err = failed.Err // The wrapper only repeats the URL.
-		}
-		if explained := new(Error); errors.As(err, &explained) {
-			// A custom transport has already explained the failure. Keep its message, because it may have contacted a
-			// different server.
-			return nil, explained
-		}
-		if errors.Is(err, http.ErrSchemeMismatch) {
-			return nil, &Error{Code: "refused", Message: "the server at " + c.Server + " does not speak TLS", Remedy: "begin its address with http://, or set its tls.cert-file and tls.key-file"}
-		}
-		caution := ""
-		if method != http.MethodGet {
-			caution = "it may have carried out the request, so check before you repeat it; "
-		}
-		if hungUp(err) {
-			return nil, &Error{
-				Code: CodeUnavailable, Message: "the server at " + c.Server + " closed the connection without an answer",
-				Remedy: caution + "see its log: it may have too many connections (max-connections), or has just stopped",
-			}
-		}
-		if late := net.Error(nil); errors.As(err, &late) && late.Timeout() {
-			return nil, &Error{
-				Code: CodeUnavailable, Message: "no server answers in time at " + c.Server + ": it, its machine or the network is not responding",
-				Remedy: caution + "in a cluster ask another node, with --server; see whether that machine can be reached, and restart the server",
-			}
-		}
-		return nil, fmt.Errorf("no server answers at %s: %w", c.Server, err)
+		return nil, c.explainSendError(method, err)
 	}
 	if answer.StatusCode < http.StatusBadRequest {
 		return answer, nil
@@ -269,6 +257,43 @@ func (c *Client) send(ctx context.Context, method, path string, q values, body [
 	return nil, failure(answer, text)
 }
 
+// explainSendError converts the failure of a request that got no response to an error for the operator. Common failures
+// become an Error with a remedy.
+func (c *Client) explainSendError(method string, err error) error {
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) {
+		err = urlErr.Err // The wrapper only repeats the URL.
+	}
+	var explained *Error
+	if errors.As(err, &explained) {
+		// A custom transport has already explained the failure. Keep its message, because it may have contacted a
+		// different server.
+		return explained
+	}
+	if errors.Is(err, http.ErrSchemeMismatch) {
+		return &Error{Code: "refused", Message: "the server at " + c.Server + " does not speak TLS", Remedy: "begin its address with http://, or set its tls.cert-file and tls.key-file"}
+	}
+
+	caution := ""
+	if method != http.MethodGet {
+		caution = "it may have carried out the request, so check before you repeat it; "
+	}
+	if hungUp(err) {
+		return &Error{
+			Code: CodeUnavailable, Message: "the server at " + c.Server + " closed the connection without an answer",
+			Remedy: caution + "see its log: it may have too many connections (max-connections), or has just stopped",
+		}
+	}
+	var netErr net.Error
+	if errors.As(err, &netErr) && netErr.Timeout() {
+		return &Error{
+			Code: CodeUnavailable, Message: "no server answers in time at " + c.Server + ": it, its machine or the network is not responding",
+			Remedy: caution + "in a cluster ask another node, with --server; see whether that machine can be reached, and restart the server",
+		}
+	}
+	return fmt.Errorf("no server answers at %s: %w", c.Server, err)
+}
+
 // errorFromResponse converts a response with an error status to an error. text is the response's body.
 func failure(answer *http.Response, text []byte) error {
 	var e Error
@@ -278,9 +303,11 @@ func failure(answer *http.Response, text []byte) error {
 	if answer.StatusCode == http.StatusNotFound {
 		return &Error{Code: CodeNotFound, Message: "the server has no HTTP API for operators", Remedy: "check its address, and that it is a Qiao server of this version"}
 	}
-	if why := strings.TrimSpace(string(text)); why != "" && strings.HasPrefix(answer.Header.Get("Content-Type"), "text/plain") && len(why) < 1000 {
-		// The server may require TLS.
-		return &Error{Code: "refused", Message: "the server does not take the request", Remedy: why}
+	body := strings.TrimSpace(string(text))
+	isPlainText := strings.HasPrefix(answer.Header.Get("Content-Type"), "text/plain")
+	if body != "" && isPlainText && len(body) < 1000 {
+		// Show a short plain-text response to the operator. It may say, for example, that the server requires TLS.
+		return &Error{Code: "refused", Message: "the server does not take the request", Remedy: body}
 	}
 	return fmt.Errorf("the server answered %s", answer.Status)
 }

@@ -2,7 +2,6 @@ package operator
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
@@ -61,11 +60,7 @@ func (c *Client) RepairSQL(ctx context.Context, f Filter, options RepairOptions)
 	if options.Audit {
 		q.set("audit", "true")
 	}
-	for name, list := range map[string][]string{"amounts": options.Amounts, "values": options.Values} {
-		if len(list) > 0 {
-			text, _ := json.Marshal(list) // Encoding strings cannot fail.
-			q.set(name, string(text))
-		}
-	}
+	q.setJSONList("amounts", options.Amounts)
+	q.setJSONList("values", options.Values)
 	return r, c.get(ctx, "repair-sql", q, &r)
 }

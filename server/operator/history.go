@@ -131,18 +131,21 @@ func (f *HistoryFilter) ByKey() bool { return f.Key != "" || f.Search != "" }
 // History lists a page of the finished transactions.
 func (c *Client) History(ctx context.Context, f HistoryFilter) (page History, err error) {
 	q := make(values)
-	for name, value := range map[string]string{
-		"xid": f.XID, "key": f.Key, "name": f.Name, "application": f.Application, "group": f.Group, "resource": f.Resource,
-		"service": f.Service, "search": f.Search, "cause": f.Cause, "warning": f.Warning, "status": strings.Join(f.Statuses, ","),
-		"causeId": f.CauseID,
-	} {
-		q.set(name, value)
-	}
-	for name, at := range map[string]time.Time{"since": f.Since, "until": f.Until, "beganBefore": f.BeganBefore} {
-		if !at.IsZero() {
-			q.set(name, at.Format(time.RFC3339Nano))
-		}
-	}
+	q.set("xid", f.XID)
+	q.set("key", f.Key)
+	q.set("name", f.Name)
+	q.set("application", f.Application)
+	q.set("group", f.Group)
+	q.set("resource", f.Resource)
+	q.set("service", f.Service)
+	q.set("search", f.Search)
+	q.set("cause", f.Cause)
+	q.set("causeId", f.CauseID)
+	q.set("warning", f.Warning)
+	q.set("status", strings.Join(f.Statuses, ","))
+	q.setTime("since", f.Since)
+	q.setTime("until", f.Until)
+	q.setTime("beganBefore", f.BeganBefore)
 	if f.Failed {
 		q.set("failed", "true")
 	}

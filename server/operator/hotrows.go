@@ -39,7 +39,8 @@ func Hottest(rows []HotRow) (sums []HotRow) {
 			sums[i].Counters = cmp.Or(sums[i].Counters, row.Counters)
 			sums[i].CounterCondition = cmp.Or(sums[i].CounterCondition, row.CounterCondition)
 		} else {
-			index[name], sums = len(sums), append(sums, row)
+			index[name] = len(sums)
+			sums = append(sums, row)
 		}
 	}
 	slices.SortFunc(sums, func(a, b HotRow) int {

@@ -63,7 +63,8 @@ func GroupByProblem(stuck []Transaction) []ProblemGroup {
 		p.EnlistedBy = ""
 		i, known := places[p]
 		if !known || p.ID == "" {
-			i, places[p] = len(groups), len(groups)
+			i = len(groups)
+			places[p] = i
 			groups = append(groups, ProblemGroup{Problem: p, Example: t})
 		}
 		groups[i].Count++

@@ -17,7 +17,11 @@ const narrowestName = 64
 func MatchesName(name, search string) bool {
 	name = strings.ToLower(name)
 	search = strings.ToLower(search)
-	return strings.Contains(name, search) || strings.HasPrefix(search, name) && utf8.RuneCountInString(name) >= narrowestName
+	if strings.Contains(name, search) {
+		return true
+	}
+	mayBeTruncated := utf8.RuneCountInString(name) >= narrowestName
+	return mayBeTruncated && strings.HasPrefix(search, name)
 }
 
 // MatchesKey reports whether a search text is a business key or a suffix of that key. The suffix must not begin in the
@@ -26,6 +30,7 @@ func MatchesKey(key, search string) bool {
 	prefix, found := strings.CutSuffix(key, search)
 	last, _ := utf8.DecodeLastRuneInString(prefix)
 	first, _ := utf8.DecodeRuneInString(search)
-	splits := unicode.IsDigit(last) && unicode.IsDigit(first) || unicode.IsLetter(last) && unicode.IsLetter(first)
-	return found && !splits
+	splitsNumber := unicode.IsDigit(last) && unicode.IsDigit(first)
+	splitsWord := unicode.IsLetter(last) && unicode.IsLetter(first)
+	return found && !splitsNumber && !splitsWord
 }

@@ -49,17 +49,27 @@ func addressOf(resource string) (database, bool) {
 	if url == nil {
 		return database{}, false
 	}
-	scheme := families[url[1]]
-	return database{scheme.family, strings.ToLower(url[2]), cmp.Or(url[3], scheme.port), url[4]}, true
+	scheme, host, port, name := url[1], url[2], url[3], url[4]
+	known := families[scheme]
+	return database{family: known.family, host: strings.ToLower(host), port: cmp.Or(port, known.port), name: name}, true
 }
 
 // add records a resource ID, and pairs it with the earlier spellings of its address and with their aliases.
 func (a *aliases) add(resource string) {
 	d, ok := addressOf(resource)
-	all := a.spellings[d]
-	if !ok || slices.Contains(all, resource) || len(all) == maxSpellings || all == nil && len(a.spellings) == MaxResources {
+	if !ok {
 		return
 	}
+	all := a.spellings[d]
+	if slices.Contains(all, resource) {
+		return
+	}
+	tooManySpellings := len(all) == maxSpellings
+	tooManyAddresses := all == nil && len(a.spellings) == MaxResources
+	if tooManySpellings || tooManyAddresses {
+		return
+	}
+
 	a.spellings[d] = append(all, resource)
 	a.pair([]string{resource}, all)
 	for _, spelling := range all {
@@ -95,7 +105,8 @@ func (a *aliases) spellingsOf(resource string) []string {
 func (a *aliases) pair(some, others []string) {
 	for _, one := range some {
 		for _, two := range others {
-			ofOne, ofTwo := a.of(one), a.of(two)
+			ofOne := a.of(one)
+			ofTwo := a.of(two)
 			full := max(len(ofOne), len(ofTwo)) == maxAliases || a.pairs == maxSightings
 			if one == two || full || slices.Contains(ofOne, two) {
 				continue

@@ -38,7 +38,7 @@ var ErrNoChannel = errors.New("no connected client serves the resource")
 func (r *Registry) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error),
 ) {
-	r.send(&request{resourceID, clientID, reach, order, timeout, done}, nil)
+	r.send(&request{resourceID: resourceID, clientID: clientID, reach: reach, order: order, timeout: timeout, done: done}, nil)
 }
 
 // request holds the arguments of one call of Send.
@@ -72,18 +72,14 @@ func (r *Registry) send(s *request, ended []*Channel) {
 		if moves {
 			r.failed.record(c, s.resourceID, branch, sent, answer)
 		}
-		if err == nil {
-			err = checkAnswer(s.order, answer)
-			if err != nil {
-				r.logger.Warn("a resource manager gave an invalid answer", "client", c.Identity().ClientID,
-					"resource", protocol.HideCredentials(s.resourceID), "order", fmt.Sprintf("%T", s.order), "error", err)
-			}
-		}
-		if errors.Is(err, rpc.ErrTimeout) {
-			err = fmt.Errorf("it is connected, but something holds up its order: a lock in its database, which `qiao doctor --driver … --dsn …` finds, or a call that hangs, which a restart of the service ends: %w", err)
-		}
 		if err != nil {
-			s.done(nil, fmt.Errorf("resource manager %s: %w", c.Identity().ClientID, err))
+			s.done(nil, requestError(c, err))
+			return
+		}
+		if err := checkAnswer(s.order, answer); err != nil {
+			r.logger.Warn("a resource manager gave an invalid answer", "client", c.Identity().ClientID,
+				"resource", protocol.HideCredentials(s.resourceID), "order", fmt.Sprintf("%T", s.order), "error", err)
+			s.done(nil, requestError(c, err))
 			return
 		}
 		if s.reach == txn.GoFirst && !c.usesGoSDK(s.clientID) {
@@ -91,6 +87,15 @@ func (r *Registry) send(s *request, ended []*Channel) {
 		}
 		s.done(answer, nil)
 	})
+}
+
+// requestError wraps the error of a phase-two request with the ID of the client. To a timeout, it also adds the likely
+// causes.
+func requestError(c *Channel, err error) error {
+	if errors.Is(err, rpc.ErrTimeout) {
+		err = fmt.Errorf("it is connected, but something holds up its order: a lock in its database, which `qiao doctor --driver … --dsn …` finds, or a call that hangs, which a restart of the service ends: %w", err)
+	}
+	return fmt.Errorf("resource manager %s: %w", c.Identity().ClientID, err)
 }
 
 // noChannel returns an error that wraps ErrNoChannel and explains why no client can take the request.
@@ -122,17 +127,22 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 			return c
 		}
 	}
+
 	application, address := splitClientID(clientID)
 	wanted := hostKey{application: application, ip: address.Addr()}
 	anyApplication := reach != txn.SameApplication || clientID == ""
 	local := anyApplication && wanted.ip.IsValid() && isLocal(resourceID)
 	hostFits := func(key hostKey) bool {
-		return key.application == application || anyApplication && (!local || key.ip == wanted.ip)
+		if key.application == application {
+			return true
+		}
+		return anyApplication && (!local || key.ip == wanted.ip)
 	}
 	best := r.nearest(resourceID, wanted, hostFits, fits)
 	if best != nil {
 		return best
 	}
+
 	if parts := splitResources(resourceID); len(parts) > 1 {
 		// The ID contains commas, so the client's registration split it into parts. Prove adds the whole ID, but only
 		// at one node. So look for a channel that serves all parts.

@@ -108,11 +108,16 @@ func (f *failures) record(c *Channel, resource string, o *protocol.BranchOrder, 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.sweep(now)
-	if !failed {
+	if failed {
+		answered := answer != nil
+		failedHereBefore := f.branch(key).failedAt(c, sent, now, answered)
+		// Each branch counts only once, so that a single bad branch does not make a healthy replica look broken.
+		if !failedHereBefore {
+			c.streaks[resource] = streak{branches: c.streaks[resource].branches + 1, nextTrial: now.Add(trialInterval)}
+		}
+	} else {
 		delete(f.branches, key)
 		delete(c.streaks, resource)
-	} else if again := f.branch(key).failedAt(c, sent, now, answer != nil); !again { // Each branch counts only once, so that a single bad branch does not make a healthy replica look broken.
-		c.streaks[resource] = streak{c.streaks[resource].branches + 1, now.Add(trialInterval)}
 	}
 	f.any.Store(len(f.branches) > 0)
 	c.failing.Store(len(c.streaks) > 0)
@@ -230,13 +235,20 @@ func (c *Channel) isPassedOver(resource string, now time.Time) bool {
 // it returns only channels on c's machine, because other machines may have a different database at that address. The
 // caller must hold r.mu.
 func (r *Registry) replicasOf(c *Channel, s *request, excluded []*Channel) []*Channel {
-	all, local := []*Channel{c}, isLocal(s.resourceID)
+	all := []*Channel{c}
+	local := isLocal(s.resourceID)
 	for key, h := range r.resources[s.resourceID] {
-		if key.application != c.hostKey.application || local && key.ip != c.hostKey.ip {
+		if key.application != c.hostKey.application {
+			continue
+		}
+		if local && key.ip != c.hostKey.ip {
 			continue
 		}
 		for other := range h.latest() {
-			if other != c && other.serves(s.resourceID) && other.within(s.reach, s.resourceID, s.clientID) && !slices.Contains(excluded, other) {
+			if other == c || slices.Contains(excluded, other) {
+				continue
+			}
+			if other.serves(s.resourceID) && other.within(s.reach, s.resourceID, s.clientID) {
 				all = append(all, other)
 			}
 		}

@@ -36,8 +36,10 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 			all = one
 		}
 		// All processes read the same saga log, so different steps mean that the saga has advanced between two reports.
-		all.Busy = all.Busy || one.Busy || one.Error == "" && all.Error == "" && one.Step.Key != all.Step.Key
-		all.Error, all.Awaits = cmp.Or(all.Error, one.Error), cmp.Or(all.Awaits, one.Awaits)
+		sagaAdvanced := one.Error == "" && all.Error == "" && one.Step.Key != all.Step.Key
+		all.Busy = all.Busy || one.Busy || sagaAdvanced
+		all.Error = cmp.Or(all.Error, one.Error)
+		all.Awaits = cmp.Or(all.Awaits, one.Awaits)
 		all.Advances = all.Advances || one.Advances
 		all.Failed = all.Failed && one.Failed
 		all.NoForward = all.NoForward && one.NoForward

@@ -17,8 +17,11 @@ const waitsForGo = "the rollback waits for a service that opens this database wi
 // known Go service.
 func (c *Channel) usesGoSDK(goClientID string) bool {
 	can := c.Capabilities()
-	unknown := c.node != "" && !can.Has(ext.Listed)
-	return can.GoSDK() || unknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
+	if can.GoSDK() {
+		return true
+	}
+	capabilitiesUnknown := c.node != "" && !can.Has(ext.Listed)
+	return capabilitiesUnknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
 }
 
 // within reports whether reach allows this channel's kind of client to handle a branch of clientID. The caller must
@@ -56,12 +59,13 @@ func (r *Registry) ClientKindOf(application string) (kind ext.ClientKind) {
 	defer r.mu.RUnlock()
 	first := true
 	for c := range r.channels {
-		switch {
-		case c.Identity().ApplicationID != application:
-		case first:
+		if c.Identity().ApplicationID != application {
+			continue
+		}
+		if first {
 			kind = c.clientKind()
 			first = false
-		default:
+		} else {
 			kind = kind.With(c.clientKind())
 		}
 	}
@@ -71,12 +75,14 @@ func (r *Registry) ClientKindOf(application string) (kind ext.ClientKind) {
 // clientKind returns the channel's kind of client library. It is empty for seata-go, and for a client of an older node.
 // The caller must hold Registry.mu.
 func (c *Channel) clientKind() ext.ClientKind {
-	switch can := c.Capabilities(); {
+	can := c.Capabilities()
+	capabilitiesUnknown := c.node != "" && !can.Has(ext.Listed)
+	switch {
 	case can.Has(ext.SeataUndo):
 		return ext.ClientStarter
 	case can.GoSDK() || c.Identity().Qiao:
 		return ext.ClientGo
-	case c.unnamed || c.node != "" && !can.Has(ext.Listed):
+	case c.unnamed || capabilitiesUnknown:
 		return ""
 	}
 	return ext.ClientSeata

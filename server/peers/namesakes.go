@@ -28,8 +28,9 @@ func (l Location) identity() string {
 // differs reports whether two locations appear to be different databases. Earlier releases of the SDK report no
 // catalog, so a PostgreSQL identity from such a release cannot be compared with an identity from a newer release.
 func (l Location) differs(other Location) bool {
-	comparable := l.identity() != "" && other.identity() != "" && (l.Server.Catalog == "") == (other.Server.Catalog == "")
-	return comparable && l.identity() != other.identity()
+	bothKnown := l.identity() != "" && other.identity() != ""
+	sameFormat := (l.Server.Catalog == "") == (other.Server.Catalog == "")
+	return bothKnown && sameFormat && l.identity() != other.identity()
 }
 
 // coexists reports whether both locations have existed at the same time, that is, each was seen after the first
@@ -80,11 +81,12 @@ func (r *Registry) Namesakes() (all []Namesakes) {
 		slices.SortFunc(channels, func(a, b *Channel) int { return cmp.Compare(a.hostKey.application, b.hostKey.application) })
 		for i, one := range channels {
 			own := one.locations[resource]
-			j := slices.IndexFunc(channels[i+1:], func(other *Channel) bool {
+			later := channels[i+1:]
+			j := slices.IndexFunc(later, func(other *Channel) bool {
 				return own.differs(other.locations[resource]) && own.coexists(other.locations[resource])
 			})
 			if j >= 0 {
-				all = append(all, Namesakes{resource, [2]string{one.hostKey.application, channels[i+1+j].hostKey.application}})
+				all = append(all, Namesakes{Name: resource, Applications: [2]string{one.hostKey.application, later[j].hostKey.application}})
 				break
 			}
 		}

@@ -16,12 +16,14 @@ import "github.com/qiao-tx/qiao/protocol"
 // registration splits the ID.
 func (c *Channel) Prove(of protocol.BranchType, resource string) bool {
 	r := c.registry
+	// Most calls add nothing, so check under the read lock first.
 	r.mu.RLock()
-	known := !c.provable(of, resource)
+	shouldAdd := c.provable(of, resource)
 	r.mu.RUnlock()
-	if known {
+	if !shouldAdd {
 		return false
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !c.provable(of, resource) {
@@ -42,7 +44,10 @@ func (c *Channel) Prove(of protocol.BranchType, resource string) bool {
 //   - A TCC branch from a client that names its resources. Up to Seata 2.0, the Java consumer of a TCC service
 //     registers the branches, but only the provider can finish them.
 func (c *Channel) provable(of protocol.BranchType, resource string) bool {
-	if c.withdraws || of == protocol.TypeTCC && !c.unnamed {
+	if c.withdraws {
+		return false
+	}
+	if of == protocol.TypeTCC && !c.unnamed {
 		return false
 	}
 	return resource != "" && !c.serves(resource) && !c.closed && len(c.resources) < MaxResources
@@ -61,7 +66,11 @@ func (c *Channel) Provider(action string) (clientID string) {
 	}
 	provider := own
 	for key, h := range r.resources[action] {
-		if key.application == own.ApplicationID || provider != own && key.application != provider.ApplicationID {
+		if key.application == own.ApplicationID {
+			return own.ClientID
+		}
+		severalProviders := provider != own && key.application != provider.ApplicationID
+		if severalProviders {
 			return own.ClientID
 		}
 		for other := range h.latest() {

@@ -153,9 +153,10 @@ type Channel struct {
 	// locations maps a resource ID to the database that the client has reported for it, if any.
 	locations map[string]Location
 	// unnamed is set by RegisterUnnamed: the client may also serve resources of its application that it has not named.
-	// withdraws is set once the client has called Unregister.
-	unnamed, withdraws bool
-	closed             bool
+	unnamed bool
+	// hasUnregistered is set once the client has called Unregister.
+	withdraws bool
+	closed    bool
 }
 
 // Identity describes a client, according to its channel's last registration.
@@ -317,7 +318,8 @@ func (c *Channel) identify(who *protocol.Identity, qiao bool) Identity {
 		Qiao:          qiao,
 	}
 	if old := c.identity.Load(); old != nil {
-		id.TM, id.RM = old.TM, old.RM
+		id.TM = old.TM
+		id.RM = old.RM
 	}
 	return id
 }
@@ -328,9 +330,12 @@ func (c *Channel) setIdentity(id Identity) {
 	c.identity.Store(&id)
 	c.registry.channels[c] = struct{}{}
 	c.changed()
-	key := hostKey{id.ApplicationID, c.remote.Addr(), c.node}
-	if !id.RM || c.host != nil && c.hostKey == key {
+	if !id.RM {
 		return
+	}
+	key := hostKey{application: id.ApplicationID, ip: c.remote.Addr(), node: c.node}
+	if c.host != nil && c.hostKey == key {
+		return // The channel already belongs to the right host.
 	}
 	c.leave()
 	c.join(key)
@@ -363,7 +368,8 @@ func (c *Channel) leave() {
 	if h == nil {
 		return
 	}
-	r, port := c.registry, c.remote.Port()
+	r := c.registry
+	port := c.remote.Port()
 	id := c.hostKey.clientID(port)
 	r.removeClient(id, c)
 	left := slices.DeleteFunc(h.channels[port], func(other *Channel) bool { return other == c })

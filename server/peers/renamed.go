@@ -20,9 +20,13 @@ func (r *Registry) renamed(resource, clientID string) (text string) {
 	application, _ := splitClientID(clientID)
 	if clientID != "" {
 		text = ", for a branch of " + clientID
-	} else if application, _, _ = strings.Cut(resource, "#"); application == "" { // A saga's resource ID is application#group.
-		return ""
+	} else {
+		application, _, _ = strings.Cut(resource, "#") // A saga's resource ID is application#group.
+		if application == "" {
+			return ""
+		}
 	}
+
 	var names []string
 	r.mu.RLock()
 	for key, h := range r.hosts {
@@ -30,8 +34,12 @@ func (r *Registry) renamed(resource, clientID string) (text string) {
 			continue
 		}
 		for other := range h.resources {
-			if other != "" && kindOf(other) == kindOf(resource) && !slices.Contains(names, protocol.HideCredentials(other)) {
-				names = append(names, protocol.HideCredentials(other))
+			if other == "" || kindOf(other) != kindOf(resource) {
+				continue
+			}
+			name := protocol.HideCredentials(other)
+			if !slices.Contains(names, name) {
+				names = append(names, name)
 			}
 		}
 	}

@@ -52,7 +52,8 @@ func (c *Channel) noteLocations(resourceIDs string, hello ext.Hello) (moved []st
 		before := c.locations[resource]
 		l.since = before.since
 		if l.Database != before.Database || l.identity() != before.identity() {
-			l.since, moved = l.Server.At, append(moved, resource)
+			l.since = l.Server.At
+			moved = append(moved, resource)
 		}
 		if c.locations == nil {
 			c.locations = make(map[string]Location)
@@ -161,9 +162,11 @@ func (c *Channel) maybeOutdated(resources []string) map[string]bool {
 		own := r.sightings[keyOfSighting(c.hostKey, resource)]
 		for key, seen := range r.sightings {
 			database := r.databases[key.resource].Database
-			sameStart := own.Catalog != "" && own.Catalog == seen.Catalog
-			if seen.Server == own.Server && !sameStart && database != "" && database != r.databases[resource].Database {
-				found[key.resource], found[resource] = true, true
+			sameCatalog := own.Catalog != "" && own.Catalog == seen.Catalog
+			differentDatabase := database != "" && database != r.databases[resource].Database
+			if seen.Server == own.Server && !sameCatalog && differentDatabase {
+				found[key.resource] = true
+				found[resource] = true
 			}
 		}
 	}

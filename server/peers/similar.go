@@ -96,9 +96,11 @@ type Double struct {
 func (r *Registry) Doubles() (all []Double) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	// These maps hold the first resource ID that was found for a database identity, and for a normalized address.
 	located := make(map[string]string)
 	spelled := make(map[database]string)
 	for _, resource := range slices.Sorted(maps.Keys(r.resources)) {
+		// Look for an earlier ID with the same database identity.
 		place := r.databases[resource].Database
 		cluster := r.databases[resource].Server.Cluster
 		first := cmp.Or(located[place], located[cluster])
@@ -108,16 +110,23 @@ func (r *Registry) Doubles() (all []Double) {
 				located[id] = cmp.Or(first, resource)
 			}
 		}
+
+		// If there is none, look for an earlier ID with the same address.
 		if name, ok := databaseOf(resource); ok && !sure {
 			first = spelled[name]
 			if first == "" {
 				spelled[name] = resource
-			} else if name.host == "localhost" && place != "" && r.databases[first].Database != "" { // The services report different databases, each on their own machine.
-				first = ""
+			} else if name.host == "localhost" && place != "" && r.databases[first].Database != "" {
+				first = "" // The services report different databases, each on their own machine.
 			}
 		}
+
 		if first != "" && first != resource {
-			all = append(all, Double{[2]string{first, resource}, [2]string{r.served(first), r.served(resource)}, sure})
+			all = append(all, Double{
+				Names:        [2]string{first, resource},
+				Applications: [2]string{r.served(first), r.served(resource)},
+				Sure:         sure,
+			})
 		}
 	}
 	return all

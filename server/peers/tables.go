@@ -64,11 +64,13 @@ func (t *tableUses) setCatalog(resource, catalog string) {
 func (t *tableUses) note(resource, table string, writes bool) (others []string) {
 	t.mu.RLock()
 	use, known := t.users[table][resource]
-	known = known && use.catalog == t.catalogs[resource] && (use.written || !writes)
+	coversAccess := use.written || !writes
+	upToDate := known && use.catalog == t.catalogs[resource] && coversAccess
 	t.mu.RUnlock()
-	if known {
+	if upToDate {
 		return nil
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.users == nil || t.count == maxTableUses {
@@ -87,8 +89,13 @@ func (t *tableUses) note(resource, table string, writes bool) (others []string) 
 	}
 	use = tableUse{written: use.written || writes, catalog: t.catalogs[resource]}
 	users[strings.Clone(resource)] = use
+
 	for other, theirs := range users {
-		if other != resource && use.catalog != "" && t.catalogs[other] == use.catalog && (use.written || theirs.written) {
+		if other == resource {
+			continue
+		}
+		sameDatabase := use.catalog != "" && t.catalogs[other] == use.catalog
+		if sameDatabase && (use.written || theirs.written) {
 			others = append(others, other)
 		}
 	}
@@ -102,7 +109,11 @@ func (t *tableUses) note(resource, table string, writes bool) (others []string) 
 func (r *Registry) NoteTables(resource, lockKey string, writes bool) (hazards []ext.Hazard) {
 	for group := range strings.SplitSeq(lockKey, ";") {
 		table, _, named := strings.Cut(group, ":")
-		if !named || len(table) > maxTableName || strings.HasPrefix(table[strings.LastIndexByte(table, '.')+1:], ownTables) {
+		if !named || len(table) > maxTableName {
+			continue
+		}
+		withoutSchema := table[strings.LastIndexByte(table, '.')+1:]
+		if strings.HasPrefix(withoutSchema, ownTables) {
 			continue
 		}
 		others := r.tables.note(resource, table, writes)

@@ -65,7 +65,10 @@ func (r *Registry) cleanerOf(resource string) *Channel {
 	var best *Channel
 	for _, h := range r.resources[resource] {
 		for c := range h.latest() {
-			if c.serves(resource) && c.knowsUndoLogDelete() && (best == nil || c.careFor(resource) > best.careFor(resource)) {
+			if !c.serves(resource) || !c.knowsUndoLogDelete() {
+				continue
+			}
+			if best == nil || c.careFor(resource) > best.careFor(resource) {
 				best = c
 			}
 		}

@@ -21,8 +21,8 @@ func NewVersion(major, minor, patch int64) Version {
 
 // String formats the version as major.minor.patch.
 func (v Version) String() string {
-	const part = 1<<20 - 1
-	return fmt.Sprintf("%d.%d.%d", v>>40, v>>20&part, v&part)
+	const mask = 1<<20 - 1
+	return fmt.Sprintf("%d.%d.%d", v>>40, (v>>20)&mask, v&mask)
 }
 
 // ParseVersion parses a version such as "2.5.0" or "2.6.0-SNAPSHOT". Like Seata, it ignores the suffix, and so treats a

@@ -166,17 +166,22 @@ func (q *quoter) name(name string) string {
 	return q.quote + strings.ReplaceAll(name, q.quote, q.quote+q.quote) + q.quote
 }
 
+// literal returns the SQL literal for v. It sets q.failed if v is truncated or cannot be written safely.
 func (q *quoter) literal(v rowdiff.ColumnValue) string {
+	if v.Cut {
+		q.failed = true
+		return ""
+	}
+	numericType := v.Type == rowdiff.Number || v.Type == rowdiff.Float
 	switch {
-	case v.Cut:
 	case v.Type == rowdiff.Null:
 		return "NULL"
 	case v.Type == rowdiff.Bytes && hexPattern.MatchString(v.Text):
 		return fmt.Sprintf(q.bytes, v.Text)
-	case v.Type == rowdiff.Text, v.Type == rowdiff.Time, q.untyped && (v.Type == rowdiff.Number || v.Type == rowdiff.Float):
+	case v.Type == rowdiff.Text, v.Type == rowdiff.Time, numericType && q.untyped:
 		return q.text(v.Text)
 	case isNumber(v) && v.Type == rowdiff.Float && !strings.ContainsAny(v.Text, "eE"):
-		return v.Text + "e0"
+		return v.Text + "e0" // The exponent makes it a floating-point literal.
 	case isNumber(v):
 		return v.Text
 	}
@@ -186,7 +191,8 @@ func (q *quoter) literal(v rowdiff.ColumnValue) string {
 
 // holds returns the SQL condition that a column has exactly the value v.
 func (q *quoter) holds(column string, v rowdiff.ColumnValue) string {
-	name, literal := q.name(column), q.literal(v)
+	name := q.name(column)
+	literal := q.literal(v)
 	if v.Type == rowdiff.Null {
 		return name + " IS NULL"
 	}

@@ -59,19 +59,24 @@ func Script(reports []Report, options operator.RepairOptions) operator.Repair {
 			break
 		}
 		if d == nil {
-			s.Resource, s.Dialect, d = r.Resource, r.Dialect, dialects[r.Dialect]
+			s.Resource = r.Resource
+			s.Dialect = r.Dialect
+			d = dialects[r.Dialect]
 		}
 		if len(r.Rows) == 0 {
 			s.Manual = append(s.Manual, r.XID)
 		}
-		s.More = s.More || r.More && !r.Past
+		if r.More && !r.Past {
+			s.More = true
+		}
 		for n := range r.Rows {
 			written := d != nil && r.Dialect == s.Dialect && s.addRow(d, r, n)
-			switch {
-			case r.Past:
-			case written:
+			if r.Past {
+				continue // The summary covers only the rows of the latest attempt.
+			}
+			if written {
 				s.Rows++
-			default:
+			} else {
 				s.Manual = append(s.Manual, r.XID)
 			}
 		}
@@ -103,16 +108,21 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 	if q.failed {
 		return false
 	}
+
 	name := fmt.Sprintf("%.40s-%d", r.ID, n)
-	id, xid := d.text(name), d.text(r.XID)
+	id := d.text(name)
+	xid := d.text(r.XID)
 	undo := "SELECT 1 FROM undo_log WHERE xid = " + xid + " AND log_status = 0"
 	note := "SELECT 1 FROM qiao_repair WHERE id = " + id
 	var statements []string
+
+	// This statement takes effect before the rollback, while the branch's undo record exists.
 	if !r.Past {
 		setAside += fmt.Sprintf("\n  AND EXISTS (%s AND branch_id = %d) AND NOT EXISTS (%s)", undo, r.Branch, note)
 		// An update cannot be reapplied to a row that the rollback deletes. Its note stays in the table, so that the
 		// operator sees it.
-		if len(reapply) > 0 || row.Created && row.Change == rowdiff.Updated {
+		updateIsLost := row.Created && row.Change == rowdiff.Updated
+		if len(reapply) > 0 || updateIsLost {
 			setAside = fmt.Sprintf(d.ifChanged, setAside,
 				fmt.Sprintf("INSERT INTO qiao_repair SELECT %s, %s, %s%s WHERE", id, xid, d.text(label(row)), d.dual))
 		}
@@ -142,9 +152,12 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 // declared and required is true, it is added to Undecided.
 func (s *script) isAmount(table, column string, required bool) bool {
 	qualified := table + "." + column
+	// The qualified name takes precedence. A name that is in both lists decides nothing.
 	for _, name := range []string{qualified, column} {
-		if amount := slices.Contains(s.options.Amounts, name); amount != slices.Contains(s.options.Values, name) {
-			return amount
+		inAmounts := slices.Contains(s.options.Amounts, name)
+		inValues := slices.Contains(s.options.Values, name)
+		if inAmounts != inValues {
+			return inAmounts
 		}
 	}
 	if required && !slices.Contains(s.Undecided, qualified) {

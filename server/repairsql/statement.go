@@ -59,7 +59,8 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 	for _, c := range row.Columns {
 		value := change{column: c.Name, from: c.Before, to: c.Found}
 		amount := row.Change == rowdiff.Updated && c.Found.Type != rowdiff.Null && isAmount(c.Name, mayBeAmount(c))
-		switch add, ok := addition(c); {
+		add, ok := addition(c)
+		switch {
 		case amount && ok:
 			amounts = append(amounts, change{column: c.Name, from: c.Before, add: add})
 		case amount && c.Before != c.After:
@@ -70,7 +71,8 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 		case row.Change == rowdiff.Updated && rowdiff.IsUpdateTime(c.Name):
 			times = append(times, value)
 		default:
-			values, valueNames = append(values, value), append(valueNames, c.Name)
+			values = append(values, value)
+			valueNames = append(valueNames, c.Name)
 		}
 	}
 
@@ -84,7 +86,7 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 		all = append(all, reapplication{sql: q.update(row, slices.Concat(amounts, values))})
 	}
 	if len(amounts) > 0 {
-		all = append(all, reapplication{q.update(row, amounts), valueNames})
+		all = append(all, reapplication{sql: q.update(row, amounts), omits: valueNames})
 	}
 	return all
 }
@@ -99,9 +101,11 @@ func mayBeAmount(c rowdiff.ChangedColumn) bool {
 // addition returns the amount that the other writer added to a column. ok is false if SQL cannot add that amount again.
 // A column that was NULL counts as zero.
 func addition(c rowdiff.ChangedColumn) (amount string, ok bool) {
+	if !isNumber(c.Found) {
+		return "", false
+	}
 	fromNull := c.Before.Type == rowdiff.Null
 	switch {
-	case !isNumber(c.Found):
 	case fromNull && c.After.Type == rowdiff.Null:
 		return difference(c.Found.Text, "0"), true
 	case isNumber(c.After) && (fromNull || isNumber(c.Before)):
@@ -145,7 +149,8 @@ func (q *quoter) where(row *rowdiff.ChangedRow, changes []change) string {
 func (q *quoter) update(row *rowdiff.ChangedRow, changes []change) string {
 	var set []string
 	for _, c := range changes {
-		switch name := q.name(c.column); {
+		name := q.name(c.column)
+		switch {
 		case c.add == "":
 			set = append(set, name+" = "+q.literal(c.to))
 		case c.from.Type == rowdiff.Null:
@@ -165,10 +170,12 @@ func (q *quoter) delete(row *rowdiff.ChangedRow, changes []change) string {
 func (q *quoter) insert(row *rowdiff.ChangedRow, changes []change) string {
 	var names, values []string
 	for _, k := range row.Key {
-		names, values = append(names, q.name(k.Name)), append(values, q.literal(k.Value))
+		names = append(names, q.name(k.Name))
+		values = append(values, q.literal(k.Value))
 	}
 	for _, c := range changes {
-		names, values = append(names, q.name(c.column)), append(values, q.literal(c.to))
+		names = append(names, q.name(c.column))
+		values = append(values, q.literal(c.to))
 	}
 	return fmt.Sprintf("INSERT INTO %s (%s)%s SELECT %s%s WHERE NOT EXISTS (SELECT 1 FROM %[1]s%[6]s)",
 		q.table(row), strings.Join(names, ", "), q.overriding, strings.Join(values, ", "), q.dual, q.where(row, nil))

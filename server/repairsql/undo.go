@@ -122,7 +122,8 @@ func (q *quoter) inverse(row *rowdiff.RecordedRow, isAmount func(column string) 
 		if stays && row.Change != rowdiff.Deleted && len(row.Key) > 0 {
 			continue
 		}
-		if row.Change == rowdiff.Updated && isNumber(c.Before) && isNumber(c.After) && (row.Debit || isAmount(c.Name)) {
+		numericUpdate := row.Change == rowdiff.Updated && isNumber(c.Before) && isNumber(c.After)
+		if numericUpdate && (row.Debit || isAmount(c.Name)) {
 			value.add = difference(c.Before.Text, c.After.Text)
 		}
 		if value.add != "0" {

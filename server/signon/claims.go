@@ -29,7 +29,10 @@ func (p *Provider) lacksRoleScope(provider *oidc.Provider) bool {
 		Scopes []string `json:"scopes_supported"`
 	}
 	scope := p.cfg.RoleClaim
-	return provider.Claims(&offered) == nil && slices.Contains(offered.Scopes, scope) && !slices.Contains(p.cfg.Scopes, scope)
+	if provider.Claims(&offered) != nil {
+		return false
+	}
+	return slices.Contains(offered.Scopes, scope) && !slices.Contains(p.cfg.Scopes, scope)
 }
 
 // roleClaim returns the values of the role claim. It looks in the ID token, then in the access token (where Keycloak

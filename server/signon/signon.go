@@ -117,7 +117,12 @@ func (p *Provider) begin(ctx context.Context, addRoleScope bool) (address, kept 
 	if err != nil {
 		return "", "", err
 	}
-	a := attempt{rand.Text(), rand.Text(), oauth2.GenerateVerifier(), addRoleScope && p.lacksRoleScope(provider)}
+	a := attempt{
+		State:     rand.Text(),
+		Nonce:     rand.Text(),
+		Verifier:  oauth2.GenerateVerifier(),
+		RoleScope: addRoleScope && p.lacksRoleScope(provider),
+	}
 	if a.RoleScope {
 		client.Scopes = append(slices.Clone(client.Scopes), p.cfg.RoleClaim)
 	}
@@ -125,7 +130,20 @@ func (p *Provider) begin(ctx context.Context, addRoleScope bool) (address, kept 
 	if err != nil {
 		return "", "", err
 	}
-	return client.AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier)), base64.RawURLEncoding.EncodeToString(text), nil
+	address = client.AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier))
+	return address, base64.RawURLEncoding.EncodeToString(text), nil
+}
+
+// decodeAttempt decodes the state that begin has returned. ok is false if the state is malformed or empty.
+func decodeAttempt(loginState string) (a attempt, ok bool) {
+	text, err := base64.RawURLEncoding.DecodeString(loginState)
+	if err != nil {
+		return attempt{}, false
+	}
+	if err := json.Unmarshal(text, &a); err != nil {
+		return attempt{}, false
+	}
+	return a, a.State != ""
 }
 
 // retryError asks the caller of End to send the browser to the provider once more.
@@ -144,18 +162,17 @@ func (e retryError) Retry() (address, kept string) { return e.address, e.kept }
 // With AddRoleScope, the error may have a method Retry. The caller should then start again with its results, as with
 // the results of Begin.
 func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name string, role operator.Role, err error) {
-	var a attempt
-	text, err := base64.RawURLEncoding.DecodeString(kept)
-	if err == nil {
-		err = json.Unmarshal(text, &a)
-	}
-	if err != nil || a.State == "" || subtle.ConstantTimeCompare([]byte(a.State), []byte(query.Get("state"))) != 1 {
+	a, ok := decodeAttempt(kept)
+	if !ok || subtle.ConstantTimeCompare([]byte(a.State), []byte(query.Get("state"))) != 1 {
 		return "", "", refused("this login was not begun in this browser, or too long ago", "begin it again at the console")
 	}
 	if query.Get("error") != "" && a.RoleScope {
 		// A provider may offer a scope but deny it to this client. Retry without the added scope.
-		address, kept, err := p.begin(ctx, false)
-		return "", "", cmp.Or[error](err, retryError{address, kept})
+		address, newState, err := p.begin(ctx, false)
+		if err != nil {
+			return "", "", err
+		}
+		return "", "", retryError{address: address, kept: newState}
 	}
 	if reason := query.Get("error"); reason != "" {
 		return "", "", refused(fmt.Sprintf("the OpenID Connect provider refused the login: %.200q %.200q", reason, query.Get("error_description")), "begin it again at the console")

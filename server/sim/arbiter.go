@@ -23,22 +23,26 @@ func (w *world) arbiter() *node {
 // lose messages, it sometimes declines to forward. That simulates a lost link, with which nodes disagree about the
 // arbiter.
 func (n *node) askArbiter(from coordinator.Caller, m protocol.Message, head ext.Head, done func(protocol.Message, ext.Head, error)) bool {
-	w, life, to := n.w, n.life, n.w.arbiter()
+	w := n.w
+	life := n.life
+	to := w.arbiter()
 	if !n.up || to == n || w.chance(2*w.plan.Loss) {
 		return false
 	}
 	w.reach("a node asks the arbiter")
 	n.pending++
-	open := true
+	// finish is called for both the response and the timeout, but only the first call counts.
+	finished := false
 	finish := func(m protocol.Message, head ext.Head, err error) {
 		n.awake(func() {
-			if open && n.life == life {
-				open = false
+			if !finished && n.life == life {
+				finished = true
 				n.pending--
 				done(m, head, err)
 			}
 		})
 	}
+
 	forwarded := ext.Head{}
 	maps.Copy(forwarded, head)
 	ext.Forwarded{ClientID: from.ClientID, Extended: from.Qiao}.Set(forwarded)

@@ -9,7 +9,9 @@ import (
 // deliverClaimed delivers a service call through a proxy that may duplicate it. Each delivery claims the call at the
 // coordinator, and runs the call only if its claim is the first.
 func (t *transaction) deliverClaimed(to participant, run func()) {
-	w, key, ran := t.w, t.w.newName(), false
+	w := t.w
+	key := w.newName()
+	ran := false
 	arrive := func() {
 		if !to.running() {
 			return
@@ -30,7 +32,8 @@ func (t *transaction) deliverClaimed(to participant, run func()) {
 	}
 	w.deliver(false, arrive)
 	if w.chance(0.5) {
-		w.after(w.between(0, patience)>>w.rng.IntN(10), arrive)
+		delay := w.between(0, patience) >> w.rng.IntN(10) // The shift makes short delays more likely.
+		w.after(delay, arrive)
 	}
 }
 
@@ -43,7 +46,9 @@ func (t *truth) answeredClaim(xid string, claim ext.Claim, first bool) {
 	durable := false
 	if r := t.records[xid]; r != nil {
 		for _, b := range r.branches {
-			durable = durable || isClaim(&b) && b.ApplicationData == claim.Delivery
+			if isClaim(&b) && b.ApplicationData == claim.Delivery {
+				durable = true
+			}
 		}
 	}
 	if first != durable {

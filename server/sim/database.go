@@ -69,7 +69,7 @@ const maxLockTries = 6
 func (d *database) work(in scope, row int, delta int64, done func(bool)) {
 	// Parallel transactions do not use loadAndSave, because two of their calls could overwrite each other, as they
 	// would in plain SQL.
-	if in.qiao && d.w.plan.ReadMemory > 0 && d.w.rush == nil && !slices.ContainsFunc(d.w.transactions, func(t *transaction) bool { return t.xid == in.xid && t.parallel }) {
+	if in.qiao && d.w.plan.ReadMemory > 0 && d.w.rush == nil && !d.w.callsInParallel(in.xid) {
 		d.loadAndSave(in.xid, row, delta, done)
 		return
 	}
@@ -82,6 +82,11 @@ func (d *database) work(in scope, row int, delta int64, done func(bool)) {
 		return
 	}
 	d.try(in, row, delta, maxLockTries, done)
+}
+
+// callsInParallel reports whether the client of a transaction calls its services concurrently.
+func (w *world) callsInParallel(xid string) bool {
+	return slices.ContainsFunc(w.transactions, func(t *transaction) bool { return t.xid == xid && t.parallel })
 }
 
 // runWithoutReserving implements work for clients that do not reserve rows: Java and older SDKs. Each attempt is one
@@ -112,11 +117,13 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 		e.Shared = len(m.LockKey)
 	}
 	d.registerWith(e, m, func(r *protocol.BranchRegisterResult) {
+		failed := r == nil || r.Code != protocol.ResultSuccess
+		lockConflict := r != nil && r.Exception == protocol.ExceptionLockKeyConflict
 		switch {
-		case r == nil || r.Code != protocol.ResultSuccess && r.Exception != protocol.ExceptionLockKeyConflict:
+		case failed && !lockConflict:
 			d.locked[row] = false
 			done(false)
-		case r.Code != protocol.ResultSuccess:
+		case failed:
 			d.locked[row] = false
 			retry()
 		case d.w.chance(0.05):
@@ -144,7 +151,8 @@ func (d *database) checkLocks(xid string, row int) {
 	switch d.w.rng.IntN(3) {
 	case 0:
 		e := ext.CheckTables{Tables: []string{"account"}}
-		m.LockKey, r.head = e.LockKey(), e.Head()
+		m.LockKey = e.LockKey()
+		r.head = e.Head()
 	case 1:
 		r.head = ext.CheckRows{Wait: d.lockWait()}.Head()
 	}
@@ -164,7 +172,11 @@ func (d *database) checkPending(row int, delta, branchID int64, byAmount bool) {
 	for _, id := range slices.Sorted(maps.Keys(d.undo)) {
 		u := d.undo[id]
 		x := d.w.truth.ids[id]
-		if u.row != row || x == d.w.truth.ids[branchID] || byAmount && u.byAmount && (delta < 0) == (u.after < u.before) {
+		if u.row != row || x == d.w.truth.ids[branchID] {
+			continue
+		}
+		sameDirection := (delta < 0) == (u.after < u.before)
+		if byAmount && u.byAmount && sameDirection {
 			continue
 		}
 		if r := d.w.truth.records[x]; r != nil && r.decision != commit && !r.state.Finished() {

@@ -10,7 +10,10 @@ type event struct {
 }
 
 func (e *event) before(o *event) bool {
-	return e.at < o.at || e.at == o.at && e.seq < o.seq
+	if e.at != o.at {
+		return e.at < o.at
+	}
+	return e.seq < o.seq
 }
 
 // eventQueue is a binary heap of events, ordered by time. Events with the same time keep the order in which they were
@@ -29,7 +32,9 @@ func (q *eventQueue) next() (at time.Duration, ok bool) {
 
 func (q *eventQueue) push(at time.Duration, run func()) {
 	q.seq++
-	q.heap = append(q.heap, event{at, q.seq, run})
+	q.heap = append(q.heap, event{at: at, seq: q.seq, run: run})
+
+	// Move the new event up until its parent is earlier.
 	h := q.heap
 	for i := len(h) - 1; i > 0; {
 		parent := (i - 1) / 2
@@ -46,9 +51,12 @@ func (q *eventQueue) pop() func() {
 	h := q.heap
 	run := h[0].run
 	last := len(h) - 1
-	h[0], h[last] = h[last], event{}
+	h[0] = h[last]
+	h[last] = event{}
 	h = h[:last]
 	q.heap = h
+
+	// Move the new root down until it is earlier than its children.
 	for i := 0; ; {
 		least := i
 		for child := 2*i + 1; child <= 2*i+2 && child < len(h); child++ {

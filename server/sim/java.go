@@ -44,7 +44,8 @@ func (s *javaStatement) poll() {
 		d.w.after(d.w.between(time.Millisecond, 30*time.Millisecond), s.poll)
 		return
 	}
-	d.locked[s.row], s.locked = true, true
+	d.locked[s.row] = true
+	s.locked = true
 	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(s.row)}
 	r := request{from: coordinator.Caller{ClientID: d.caller().ClientID}, message: m, once: true}
 	switch s.style {
@@ -76,7 +77,9 @@ func (s *javaStatement) answered(answer protocol.Message) {
 			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID, false))
 			return
 		}
-		retries = retries || r.Exception == protocol.ExceptionLockKeyConflict
+		if r.Exception == protocol.ExceptionLockKeyConflict {
+			retries = true
+		}
 	}
 
 	s.refusals++

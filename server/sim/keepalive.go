@@ -60,12 +60,14 @@ func (t *truth) heard(n *node, r request, answer protocol.Message) {
 	if b.heard == nil {
 		b.heard = make(map[*node]hearing)
 	}
-	if h, ok := b.heard[n]; ok && t.w.now-h.last >= minSilence {
-		b.lapsed = true // The keep-alive came too late, and a rollback may already be on its way to the store.
-	} else if ok && h.life != n.life {
-		t.w.reach("a lease is granted anew")
+	if h, ok := b.heard[n]; ok {
+		if t.w.now-h.last >= minSilence {
+			b.lapsed = true // The keep-alive came too late, and a rollback may already be on its way to the store.
+		} else if h.life != n.life {
+			t.w.reach("a lease is granted anew")
+		}
 	}
-	b.heard[n] = hearing{n.life, t.w.now}
+	b.heard[n] = hearing{life: n.life, last: t.w.now}
 }
 
 // abandoned reports whether a transaction was rolled back because its initiator is gone, and the initiator has really
@@ -75,8 +77,11 @@ func (t *truth) abandoned(r *record) bool {
 	for _, h := range r.heard {
 		silent = silent || t.w.now-h.last >= minSilence
 	}
+	if !silent {
+		return false
+	}
 	// A finished transaction's tombstone has no labels, so its rollback cause cannot be checked.
-	if !silent || !r.state.Finished() && !strings.Contains(r.state.Global.RollbackCause(), "initiator is gone") {
+	if !r.state.Finished() && !strings.Contains(r.state.Global.RollbackCause(), "initiator is gone") {
 		return false
 	}
 	t.w.reach("an initiator is gone")

@@ -42,7 +42,7 @@ func seedElections(seed uint64) (end func()) {
 func (w *world) scheduleLogFaults() {
 	w.every(w.plan.Election, func() {
 		other := w.nodes[w.rng.IntN(len(w.nodes))]
-		if leader := w.sure(); leader != nil && leader.n != other && leader.n.stillUntil <= w.now {
+		if leader := w.sure(); leader != nil && leader.n != other && !leader.n.isSuspended() {
 			w.faults[badElection]++
 			w.logf("node %d is to lead", other.index)
 			_ = leader.raft.Transfer(other.member.id) // This fails if the other node is not a voter.
@@ -69,31 +69,45 @@ func (w *world) scheduleLogFaults() {
 // mend heals all network partitions.
 func (w *world) mend() { clear(w.cut) }
 
+// The shapes of a partition. partitionNetwork lists their names in the same order.
+const (
+	noPartition = iota
+	isolateNode
+	splitInHalves
+	cutLink
+	cutLinkOneWay
+	cutOutgoing
+	cutIncoming
+)
+
 // part replaces the current network partition with a random new partition, or with none.
 func (w *world) part() {
 	clear(w.cut)
-	one, other := w.nodes[w.rng.IntN(len(w.nodes))], w.nodes[w.rng.IntN(len(w.nodes))]
+	one := w.nodes[w.rng.IntN(len(w.nodes))]
+	other := w.nodes[w.rng.IntN(len(w.nodes))]
 	if leader := w.sure(); leader != nil && w.rng.IntN(2) == 0 {
 		one = leader.n
 	}
 	shape := [...]string{"no", "one node against all", "two halves", "one link", "one way", "nobody hears one", "one hears nobody"}
 	n := w.rng.IntN(len(shape))
-	half := w.rng.IntN(1 << len(w.nodes))
+	half := w.rng.IntN(1 << len(w.nodes)) // Bit i selects the half that node i belongs to.
+
 	for _, a := range w.nodes {
 		for _, b := range w.nodes {
 			cut := false
 			switch n {
-			case 1:
+			case noPartition:
+			case isolateNode:
 				cut = a == one || b == one
-			case 2:
-				cut = half>>a.index&1 != half>>b.index&1
-			case 3:
-				cut = a == one && b == other || a == other && b == one
-			case 4:
+			case splitInHalves:
+				cut = (half>>a.index)&1 != (half>>b.index)&1
+			case cutLink:
+				cut = (a == one && b == other) || (a == other && b == one)
+			case cutLinkOneWay:
 				cut = a == one && b == other
-			case 5:
+			case cutOutgoing:
 				cut = a == one
-			case 6:
+			case cutIncoming:
 				cut = b == one
 			}
 			if cut && a != b {
@@ -123,7 +137,9 @@ func (t *truth) committed(n *node, e *quorum.Committed) {
 	if e.Index <= t.last {
 		t.w.violate("I2", "node %d applies entry %d, which no node had when entry %d was applied", n.index, e.Index, t.last)
 	}
-	t.entries[e.Index], t.last = this, e.Index
+	t.entries[e.Index] = this
+	t.last = e.Index
+
 	batches, err := replica.Batches(e, nil)
 	if err != nil {
 		t.w.violate("log", "entry %d cannot be read: %v", e.Index, err)
@@ -160,7 +176,8 @@ func (w *world) checkLogs() {
 		}
 	}
 	for _, n := range w.nodes {
-		switch m := n.member; {
+		m := n.member
+		switch {
 		case m.raft == nil:
 			w.violate("end", "node %d does not run", n.index)
 		case m.applied < w.truth.last:
@@ -174,11 +191,7 @@ func (w *world) checkLogs() {
 // checkNodeState checks that a snapshot of a node's state matches the checker's state.
 func (t *truth) compare(n *node) {
 	ctx := context.Background()
-	held := memory.New()
-	content, err := n.member.content()
-	if err == nil {
-		err = held.Restore(bytes.NewReader(content))
-	}
+	held, err := n.member.copyState()
 	if err != nil {
 		t.w.violate("log", "the state of node %d cannot be written and read: %v", n.index, err)
 		return
@@ -189,7 +202,21 @@ func (t *truth) compare(n *node) {
 			t.w.violate("log", "%s: node %d holds %+v, true is %+v", r.state.XID, n.index, got, want)
 		}
 	}
-	if got, want := held.Stats(), t.Stats(); got.Locks != want.Locks || got.Globals != want.Globals || got.Tombstones != want.Tombstones {
+	got, want := held.Stats(), t.Stats()
+	if got.Locks != want.Locks || got.Globals != want.Globals || got.Tombstones != want.Tombstones {
 		t.w.violate("log", "node %d holds %+v, true is %+v", n.index, got, want)
 	}
+}
+
+// copyState encodes the member's state as a snapshot, and restores that snapshot into a new in-memory store.
+func (m *member) copyState() (*memory.Store, error) {
+	store := memory.New()
+	content, err := m.content()
+	if err != nil {
+		return nil, err
+	}
+	if err := store.Restore(bytes.NewReader(content)); err != nil {
+		return nil, err
+	}
+	return store, nil
 }

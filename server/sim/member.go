@@ -207,21 +207,30 @@ func (m *member) round() {
 	m.messages = m.messages[:0]
 	m.requests = nil
 	synced := m.disk.Syncs
-	err := m.raft.Turn(now)
-	if err == nil {
-		err = m.failed
-	}
-	if err == nil && (m.raft.WantsSnapshot() || m.applying > 0 && m.n.w.chance(0.02)) {
-		err = m.save()
-	}
-	if err != nil {
+	if err := m.runRaft(now); err != nil {
 		m.stopped(err)
 		return
 	}
 	if m.disk.Syncs > synced {
 		m.busy = m.n.w.now + m.n.storeLatency()
 	}
+	// Convert Raft's wake-up time from the member's clock to virtual time. This is the inverse of Clock.
 	m.roundAt((m.raft.Wake()-time.Hour)*100/time.Duration(m.rate) + 1)
+}
+
+// runRaft lets Raft do its pending work, and then starts a snapshot if Raft wants one. It also sometimes starts a
+// snapshot while entries are being applied in the background.
+func (m *member) runRaft(now time.Duration) error {
+	if err := m.raft.Turn(now); err != nil {
+		return err
+	}
+	if m.failed != nil {
+		return m.failed
+	}
+	if m.raft.WantsSnapshot() || (m.applying > 0 && m.n.w.chance(0.02)) {
+		return m.save()
+	}
+	return nil
 }
 
 // save takes a snapshot of the current state. Writing it takes some virtual time, after which the log is compacted up
@@ -244,10 +253,11 @@ func (m *member) save() error {
 		if base.Index > m.saved.base.Index { // A newer snapshot may have arrived from the leader in the meantime.
 			m.saved = saved{base, text.Bytes()}
 		}
-		if err == nil {
-			err = m.raft.Compact(base)
-		}
 		if err != nil {
+			m.stopped(err)
+			return
+		}
+		if err := m.raft.Compact(base); err != nil {
 			m.stopped(err)
 		}
 	}

@@ -80,7 +80,7 @@ func (w *world) whole() bool {
 
 // arrange lets the leader and the operators take their next step in any membership change, and then reschedules itself.
 func (w *world) arrange() {
-	if leader := w.sure(); leader != nil && leader.n.stillUntil <= w.now {
+	if leader := w.sure(); leader != nil && !leader.n.isSuspended() {
 		leader.arrange()
 	}
 	for _, n := range w.nodes {
@@ -99,8 +99,10 @@ func (m *member) arrange() {
 		if o.fate == stays {
 			v.Wanted = append(v.Wanted, replica.Member{Name: n.name()})
 		}
-		if o.raft != nil && n.stillUntil <= w.now && !w.cut[link{m.n, n}] && !w.cut[link{n, m.n}] {
-			v.Answers[n.name()], w.directories[o.id] = o.id, n.name()
+		connected := !w.cut[link{m.n, n}] && !w.cut[link{n, m.n}]
+		if o.raft != nil && !n.isSuspended() && connected {
+			v.Answers[n.name()] = o.id
+			w.directories[o.id] = n.name()
 		}
 	}
 	if m.fate != stays {
@@ -127,9 +129,12 @@ func (m *member) operate() {
 	switch m.fate {
 	case leaves:
 		leader := w.sure()
-		if leader == nil || leader == m || slices.Contains(leader.raft.Applied().Members.Voters, m.id) ||
-			slices.Contains(leader.raft.Applied().Members.VotersOutgoing, m.id) {
+		if leader == nil || leader == m {
 			return // The node may still be a voter.
+		}
+		members := leader.raft.Applied().Members
+		if slices.Contains(members.Voters, m.id) || slices.Contains(members.VotersOutgoing, m.id) {
+			return
 		}
 		w.logf("node %d is stopped for good", m.n.index)
 		m.fate = gone

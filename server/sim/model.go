@@ -17,8 +17,11 @@ import (
 // Due implements storage.Store.
 func (t *truth) Due(ctx context.Context, now int64, limit int) ([]string, error) {
 	due, err := t.Store.Due(ctx, now, limit)
-	if err != nil || len(due) == limit {
+	if err != nil {
 		return due, err
+	}
+	if len(due) == limit {
+		return due, nil // The list may be incomplete, so it cannot be compared.
 	}
 	for _, r := range t.records {
 		g := &r.state.Global
@@ -93,27 +96,36 @@ func (t *truth) parkedHolds(d *database, row int) bool {
 // answeredQuery checks the response to a lock query at the moment when it is sent. Reservations are checked separately,
 // by rush.
 func (t *truth) answeredQuery(n *node, r request, lockable bool) {
-	q, op := r.message.(*protocol.GlobalLockQuery), ext.OpOf(r.head)
+	q := r.message.(*protocol.GlobalLockQuery)
+	op := ext.OpOf(r.head)
 	if op == ext.OpClaim {
 		t.answeredClaim(q.XID, ext.ParseClaim(r.head), lockable)
 	}
-	// A query may miss an entry that is still being applied in the background. That is correct, because the entry has
-	// not been acknowledged yet.
-	if op != ext.OpCheckRows && op != ext.OpCheckTables || n.member != nil && n.member.applying > 0 {
+	if op != ext.OpCheckRows && op != ext.OpCheckTables {
 		return
 	}
+	// A query may miss an entry that is still being applied in the background. That is correct, because the entry has
+	// not been acknowledged yet.
+	if n.member != nil && n.member.applying > 0 {
+		return
+	}
+
 	free := true
 	for xid, other := range t.records {
 		switch {
-		case xid == q.XID:
+		case xid == q.XID: // The transaction's own locks do not conflict.
 		case op == ext.OpCheckTables: // Each simulated database has only one table.
 			free = free && !slices.ContainsFunc(other.state.Branches, func(b storage.Branch) bool { return b.Locked && b.ResourceID == q.ResourceID })
 		default:
 			free = free && !locks(&other.state, rowKeys(q.ResourceID, q.LockKey)[0])
 		}
 	}
-	if lockable != free && (lockable || r.wait() == 0 && r.from.Qiao) {
-		// A query that waits, or a Java client's query, may also be refused because of a reservation.
+	if lockable == free {
+		return
+	}
+	// A query that waits, or a Java client's query, may also be refused because of a reservation.
+	mayHitReservation := r.wait() != 0 || !r.from.Qiao
+	if lockable || !mayHitReservation {
 		t.w.violate("I4", "%s was told that %s of %s is lockable: %t", q.XID, q.LockKey, q.ResourceID, lockable)
 	}
 }
@@ -121,20 +133,20 @@ func (t *truth) answeredQuery(n *node, r request, lockable bool) {
 // checkBranches checks that a transaction's branches are consistent with its status after a Batch.
 func (t *truth) checkBranches(r *record, b *storage.Batch, before *storage.State) {
 	status := txn.Status(&r.state)
+	justDecided := decisionOf(before.Global.Status) == undecided && r.decision != undecided
 	for i := range r.state.Branches {
 		branch := &r.state.Branches[i]
 		old := before.Branch(branch.ID)
 		switch {
 		case status == protocol.StatusAsyncCommitting && branch.Type != protocol.TypeAT:
 			t.w.violate("commit", "%s commits without its caller although branch %d is %s", b.XID, branch.ID, branch.Type)
-		case decisionOf(before.Global.Status) == undecided && r.decision != undecided &&
-			old != nil && old.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(old):
+		case justDecided && old != nil && hasFailed(old):
 			t.w.violate("orders", "%s: phase one of branch %d failed, its decision keeps it", b.XID, branch.ID)
 		}
 	}
 	if b.Finish != nil && r.saga() && r.decision != undecided {
-		if xid := b.XID; !r.reported[r.decision] && !t.w.saga.did[xid][r.decision] {
-			t.w.violate("I1", "%s: ends as %s, which neither its client nor its application did", xid, status)
+		if !r.reported[r.decision] && !t.w.saga.did[b.XID][r.decision] {
+			t.w.violate("I1", "%s: ends as %s, which neither its client nor its application did", b.XID, status)
 		}
 	}
 }

@@ -97,7 +97,7 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 	machine.Parallel = n.w.plan.Parallel
 	n.w.logf("node %d starts life %d, clock off by %s", n.index, life, n.skew)
 	n.spawn(func() {
-		c, err := coordinator.New(context.Background(), coordinator.Config{
+		c, err := openCoordinator(coordinator.Config{
 			Store:      store,
 			Sole:       n.w.plan.Log && n.w.plan.Nodes == 1,
 			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1,
@@ -112,11 +112,9 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 			AnswerTimeout: answerTimeout, CallerTimeout: callerTimeout,
 			OrdersInFlight: 4, OrdersQueued: 16, ReadMemory: n.w.plan.ReadMemory,
 		})
-		if err == nil {
-			err = c.Resume(context.Background())
-		}
 		switch {
 		case n.life != life:
+			// The node has crashed or lost the leadership in the meantime.
 		case err != nil:
 			n.w.logf("node %d does not start: %v", n.index, err)
 			n.w.after(0, func() {
@@ -130,6 +128,18 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 			n.poll(life)
 		}
 	})
+}
+
+// openCoordinator creates a coordinator, and resumes the transactions in its store.
+func openCoordinator(cfg coordinator.Config) (*coordinator.Coordinator, error) {
+	c, err := coordinator.New(context.Background(), cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.Resume(context.Background()); err != nil {
+		return nil, err
+	}
+	return c, nil
 }
 
 // poll periodically calls Poll and RecheckLocks, in place of the production coordinator's tickers.
@@ -172,7 +182,8 @@ func (n *node) crash() {
 	}
 	life := n.life
 	n.w.after(n.w.between(50*time.Millisecond, 2*time.Second), func() {
-		if n.life != life || n.member != nil && n.member.fate == gone {
+		wasRemoved := n.member != nil && n.member.fate == gone
+		if n.life != life || wasRemoved {
 			return
 		}
 		if n.w.plan.MaxSkew > 0 && n.w.chance(0.3) {
@@ -193,6 +204,8 @@ func (n *node) standStill() {
 	n.stillUntil = n.w.now + n.w.between(time.Second, 10*time.Second)
 	n.w.logf("node %d stands still until %s", n.index, n.stillUntil)
 }
+
+func (n *node) isSuspended() bool { return n.stillUntil > n.w.now }
 
 // awake runs f now, or when the suspended process resumes.
 func (n *node) awake(f func()) {
@@ -253,7 +266,8 @@ func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head)
 	}
 	presumed := w.presumed
 	w.truth.answered(n, r, m, head)
-	if w.presumed > presumed && w.plan.NodeCrash > 0 && w.strikes(crashedNode, 0.03) {
+	acknowledgedEarly := w.presumed > presumed
+	if acknowledgedEarly && w.plan.NodeCrash > 0 && w.strikes(crashedNode, 0.03) {
 		w.after(0, func() { // Crash while the acknowledged begin is not durable yet.
 			if n.life == life {
 				n.crash()
@@ -306,17 +320,20 @@ var errNoAnswer = errors.New("no answer in time")
 // Send implements coordinator.Dispatcher.
 func (d *dispatcher) Send(resourceID, _ string, _ txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error)) {
-	n, w := d.n, d.n.w
+	n := d.n
+	w := n.w
 	if n.life != d.life {
 		return
 	}
 	w.logf("node %d orders %T%+v", n.index, order, order)
 	w.truth.ordered(order)
-	open := true
+
+	// finish is called for each response and for the timeout, but only the first call counts.
+	finished := false
 	finish := func(m protocol.Message, err error) {
 		n.awake(func() {
-			if open && n.life == d.life {
-				open = false
+			if !finished && n.life == d.life {
+				finished = true
 				done(m, err)
 			}
 		})

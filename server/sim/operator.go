@@ -56,7 +56,7 @@ func (o *operators) act() {
 
 // ask submits an action to a random node whose coordinator is running.
 func (o *operators) ask(x string, a operator.Action) {
-	up := slices.DeleteFunc(slices.Clone(o.w.nodes), func(n *node) bool { return !n.up || n.stillUntil > o.w.now })
+	up := slices.DeleteFunc(slices.Clone(o.w.nodes), func(n *node) bool { return !n.up || n.isSuspended() })
 	if len(up) == 0 {
 		return
 	}
@@ -79,7 +79,10 @@ func (o *operators) putRight(r *record, b *storage.Branch) bool {
 	}
 	switch p := o.w.participant(b.ResourceID).(type) {
 	case *database:
-		return r.decision == rollback && p.keep(b.ID) || r.decision == commit && o.finish(r, b, p)
+		if r.decision == rollback {
+			return p.keep(b.ID)
+		}
+		return o.finish(r, b, p)
 	case *tccAction:
 		return !p.up && o.finish(r, b, p)
 	case *compensable:

@@ -108,9 +108,11 @@ func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answe
 func (p *process) query(r request, answered func(lockable bool)) {
 	life := p.life
 	p.w.call(call{request: r, tries: 2}, func(answer protocol.Message) {
-		if result, _ := answer.(*protocol.GlobalLockQueryResult); p.life == life {
-			answered(result != nil && result.Code == protocol.ResultSuccess && result.Lockable)
+		if p.life != life {
+			return
 		}
+		result, _ := answer.(*protocol.GlobalLockQueryResult)
+		answered(result != nil && result.Code == protocol.ResultSuccess && result.Lockable)
 	})
 }
 

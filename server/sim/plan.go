@@ -133,7 +133,8 @@ func newPlan(rng *rand.Rand) plan {
 	p.LockWait = time.Duration(p.Transactions%3) * 500 * time.Millisecond
 	p.Counters = p.Transactions%2 == 0
 	p.Rising = p.Transactions%4 == 0
-	p.Reserves, p.Claims = rng.IntN(4) > 0, rng.IntN(4) == 0
+	p.Reserves = rng.IntN(4) > 0
+	p.Claims = rng.IntN(4) == 0
 	if p.Log {
 		p.BackgroundFrom = rng.IntN(3)
 		p.Nodes = []int{1, 3, 3, 3, 5}[rng.IntN(5)]
@@ -143,7 +144,8 @@ func newPlan(rng *rand.Rand) plan {
 		p.LostDisk = every(0, 0, 5*time.Second)
 		p.Removal = every(0, 0, 5*time.Second)
 		if p.Nodes == 1 {
-			p.Election, p.Partition = 0, 0
+			p.Election = 0
+			p.Partition = 0
 		}
 	} else {
 		p.SendsAgain = rng.IntN(2) == 0

@@ -47,7 +47,11 @@ func (s *loadAndSave) send(m protocol.Message, head ext.Head, answered func(prot
 	}
 	var got ext.Head
 	life := s.d.life
-	c := call{request: request{from: s.d.caller(), message: m, head: head}, tries: 1, first: func(_ protocol.Message, h map[string]string) { got = h }}
+	c := call{
+		request: request{from: s.d.caller(), message: m, head: head},
+		tries:   1,
+		first:   func(_ protocol.Message, h map[string]string) { got = h },
+	}
 	s.d.w.call(c, func(answer protocol.Message) {
 		switch {
 		case s.d.life != life:
@@ -98,7 +102,8 @@ func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 		if cursor == 0 {
 			cursor = decided.Cursor
 		}
-		switch checked := ext.ParseReadChecked(head); {
+		checked := ext.ParseReadChecked(head)
+		switch {
 		case !ext.OpCheckRead.Confirmed(head), ext.ParseConflict(head).Deadlock != "":
 			s.done(false)
 		case len(checked.QueueFor) > 0:
@@ -128,7 +133,14 @@ func (s *loadAndSave) verifyCommitted() {
 	for _, id := range s.pending {
 		x := w.truth.ids[id]
 		_, keptByOperator := s.d.undo[id]
-		if r := w.truth.records[x]; x != s.xid && r.decision != commit && !(r.state.Finished() && keptByOperator) && w.clockJumpedAt < s.readAt {
+		r := w.truth.records[x]
+		if x == s.xid || r.decision == commit {
+			continue
+		}
+		if r.state.Finished() && keptByOperator {
+			continue
+		}
+		if w.clockJumpedAt < s.readAt {
 			w.violate("I16", "%s has read row %d of %s as branch %d left it, which is not committed", s.xid, s.row, s.d.name, id)
 		}
 	}
@@ -145,7 +157,8 @@ func (s *loadAndSave) save() {
 	d.locked[s.row] = true
 	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(s.row)}
 	s.send(m, ext.Register{RequestKey: d.w.newName(), Wait: ext.MillisOf(holdWait)}.Head(), func(answer protocol.Message, head ext.Head) {
-		switch r, _ := answer.(*protocol.BranchRegisterResult); {
+		r, _ := answer.(*protocol.BranchRegisterResult)
+		switch {
 		case r == nil || r.Code != protocol.ResultSuccess:
 			d.locked[s.row] = false
 			s.done(false)

@@ -43,7 +43,10 @@ func (t *transaction) takeReceipts() {
 // workWithReceipt calls a service like work, and collects its receipt. It injects the mistakes of proxies and
 // applications that leave orphan branches.
 func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
-	w, k, path := t.w, t.knows, t.w.newName()+"."
+	w := t.w
+	k := t.knows
+	path := w.newName() + "."
+
 	// run calls a handler. The initiator learns of its work only if the reply is passed to accept.
 	run := func(s step, path string, replied func(id uint64, ok bool)) {
 		id := w.rng.Uint64()
@@ -67,7 +70,8 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 	case n < 2: // An intermediate service forwards the call's header, but drops the receipt.
 		run(s, path+"1.", func(id uint64, ok bool) {
 			if ok {
-				k.accepted, k.receipt.Unverified = append(k.accepted, id), append(k.receipt.Unverified, path)
+				k.accepted = append(k.accepted, id)
+				k.receipt.Unverified = append(k.receipt.Unverified, path)
 			}
 			finish(ok)
 		})
@@ -143,7 +147,8 @@ func (t *truth) checkKnown(r *record, b *storage.Batch, before *storage.State) {
 
 // answeredReceipt checks the coordinator's verdict on whether a commit's receipt matches the branches.
 func (t *truth) answeredReceipt(x string, v ext.Verdict) {
-	switch k := t.about(x).knows; {
+	k := t.about(x).knows
+	switch {
 	case !v.Compared:
 		t.w.violate("I15", "%s: its commit was not compared", x)
 	case v.Mismatch == "": // The receipt matches.

@@ -98,15 +98,20 @@ func Run(seed uint64, o Options) Report {
 
 	w.scheduleFaults()
 	w.runUntil(w.plan.Trouble)
+
+	// Stop the faults, and wait until the world has been at rest for quietSeconds without interruption.
 	w.calm()
 	end := w.now + settling
-	for quiet := 0; quiet < afterwards && w.now < end; quiet++ {
+	for quiet := 0; quiet < afterwards && w.now < end; {
 		w.runUntil(w.now + time.Second)
 		if w.operators.resume() || !w.atRest() {
-			quiet = -1
+			quiet = 0
+		} else {
+			quiet++
 		}
 	}
 	settled = true
+
 	if w.plan.Reserves && w.atRest() && len(w.broken) == 0 {
 		w.runRush(false)
 		if w.rng.IntN(4) == 0 && len(w.broken) == 0 {
@@ -248,14 +253,17 @@ func (w *world) checkEnd() {
 	for _, n := range w.nodes {
 		n.checkIdle()
 	}
-	var sum, want int64
+
+	// The total amount of money must be unchanged.
+	var sum int64
 	for _, p := range w.participants {
 		for _, left := range p.unfinished() {
 			w.violate("end", "left over: %s", left)
 		}
 		sum += p.balance()
 	}
-	want = opening * int64((w.plan.Databases+w.plan.XADatabases)*w.plan.Rows+w.plan.Actions+w.plan.Compensables)
+	accounts := (w.plan.Databases+w.plan.XADatabases)*w.plan.Rows + w.plan.Actions + w.plan.Compensables
+	want := opening * int64(accounts)
 	if sum != want {
 		w.violate("I1", "there were %d in all, now there are %d", want, sum)
 	}
@@ -268,7 +276,9 @@ func (w *world) checkParked(r *record) {
 	for _, d := range w.databases {
 		for i := range r.state.Branches {
 			b := &r.state.Branches[i]
-			dirty = dirty || d.dirty[b.ID] && b.Locked
+			if d.dirty[b.ID] && b.Locked {
+				dirty = true
+			}
 		}
 	}
 	if !dirty || !strings.Contains(r.state.Global.Evidence, errDirty.Error()) {

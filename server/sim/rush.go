@@ -51,9 +51,11 @@ type turn struct {
 	group string
 }
 
+// turnOf returns the reservation that a request asks for.
 func (w *world) turnOf(r request) turn {
-	m, e := r.message.(*protocol.GlobalLockQuery), ext.ParseReserve(r.head)
-	t := turn{m.XID, e.Holder, map[storage.RowKey]bool{}, ""}
+	m := r.message.(*protocol.GlobalLockQuery)
+	e := ext.ParseReserve(r.head)
+	t := turn{xid: m.XID, holder: e.Holder, rows: map[storage.RowKey]bool{}}
 	for end, group := range e.Groups.All() { // A statement has either a shared prefix or one lock group.
 		e.Shared = end
 		t.group = group
@@ -70,7 +72,9 @@ func (t turn) conflicts(other turn) bool {
 		return false
 	}
 	for row, shares := range t.rows {
-		if otherShares, wants := other.rows[row]; wants && !(shares && otherShares && t.group == other.group) {
+		otherShares, wants := other.rows[row]
+		canShare := shares && otherShares && t.group == other.group
+		if wants && !canShare {
 			return true
 		}
 	}
@@ -140,15 +144,18 @@ func (r *rush) newWriter(rows []step) *transaction {
 	if r.ordered {
 		i, j = min(i, j), max(i, j)
 	}
-	first, second := rows[i], rows[j]
+	first := rows[i]
+	second := rows[j]
+
 	first.delta = 1
-	if w.rng.IntN(2) == 0 && !(r.ordered && i == j) {
-		// Two writers that both upgrade a shared lock would deadlock, which an ordered rush must avoid.
+	// Two writers that both upgrade a shared lock would deadlock, which an ordered rush must avoid.
+	avoidUpgrade := r.ordered && i == j
+	if w.rng.IntN(2) == 0 && !avoidUpgrade {
 		first.delta = -1
 	}
 	if w.plan.Counters && j > 0 && w.rng.IntN(8) > 0 {
 		// Most writers use the same counter. Otherwise they would seldom share a row.
-		first = step{rows[0].at, rows[0].row, -1}
+		first = step{at: rows[0].at, row: rows[0].row, delta: -1}
 		if w.plan.Rising && w.rng.IntN(3) > 0 {
 			first.delta = 1
 		}
@@ -164,7 +171,10 @@ func (r *rush) newWriter(rows []step) *transaction {
 
 // allowsOther reports whether a statement may lock the given row in addition to the row that it changes.
 func (r *rush) allowsOther(d *database, row int) bool {
-	return r == nil || !r.ordered && !r.w.truth.parkedHolds(d, row)
+	if r == nil {
+		return true
+	}
+	return !r.ordered && !r.w.truth.parkedHolds(d, row)
 }
 
 // endTurns forgets the granted reservations of a local transaction, and reports whether it had any.
@@ -180,13 +190,16 @@ func (r *rush) endTurns(holder string) bool {
 // answered checks the response to a reservation as it leaves the node that keeps the queue. id is the request's arrival
 // number at that node.
 func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ext.Conflict) {
-	w, t := r.w, r.w.turnOf(q)
+	w := r.w
+	t := w.turnOf(q)
 	switch {
 	case granted && r.mixed:
+		// Java clients may overtake reservations, so there is nothing to check.
 	case granted:
 		r.checkExclusive(t)
 		r.checkFair(n, id, t)
-		r.turns, r.served[t.xid] = append(r.turns, t), t.xid != ""
+		r.turns = append(r.turns, t)
+		r.served[t.xid] = t.xid != "" // Reservations outside of transactions all have the empty XID.
 	case conflict.Deadlock != "":
 		w.reach("a deadlock is broken")
 		if r.ordered {
@@ -208,8 +221,9 @@ func (r *rush) checkExclusive(t turn) {
 		w.violate("queue", "%q and %q have their turn at the same row", t.xid, r.turns[i].xid)
 	}
 	for _, row := range slices.Sorted(maps.Keys(t.rows)) {
-		switch held := w.truth.holder(t.xid, row); {
-		case held == nil:
+		held := w.truth.holder(t.xid, row)
+		switch {
+		case held == nil: // The row is free.
 		case held.Shared && t.rows[row] && held.Group == t.group:
 			w.reach("a row is shared")
 			if t.group != "" {
@@ -226,11 +240,14 @@ func (r *rush) checkExclusive(t turn) {
 // checkFair checks that a transaction has not overtaken an earlier conflicting reservation. It skips transactions that
 // have already had rows, because other transactions may be waiting for them, and they may then skip the line.
 func (r *rush) checkFair(n *node, id uint64, t turn) {
-	if record := r.w.truth.records[t.xid]; r.served[t.xid] || record != nil && len(record.branches) > 0 {
+	record := r.w.truth.records[t.xid]
+	hasBranches := record != nil && len(record.branches) > 0
+	if r.served[t.xid] || hasBranches {
 		return
 	}
 	for _, earlier := range slices.Sorted(maps.Keys(n.unanswered)) {
-		if q := n.unanswered[earlier]; earlier < id && q.reserves() && t.conflicts(r.w.turnOf(q)) {
+		q := n.unanswered[earlier]
+		if earlier < id && q.reserves() && t.conflicts(r.w.turnOf(q)) {
 			r.w.violate("queue", "%q has overtaken %+v", t.xid, q.message)
 		}
 	}

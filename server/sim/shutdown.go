@@ -18,7 +18,7 @@ func (n *node) drained() bool {
 func (n *node) shutDown(deadline time.Duration) {
 	w := n.w
 	life := n.life
-	if n.stillUntil > w.now || !n.drained() && w.now < deadline {
+	if n.isSuspended() || (!n.drained() && w.now < deadline) {
 		w.after(20*time.Millisecond, func() {
 			if n.life == life {
 				n.shutDown(deadline)
@@ -35,9 +35,15 @@ func (n *node) shutDown(deadline time.Duration) {
 // Coordinator.Close blocks while the store or a task is busy, which would hang the world's only thread. In that case
 // close does nothing, and the caller's shutdown amounts to a crash.
 func (n *node) close() {
-	if !n.up || n.pending > 0 || len(n.tasks) > 0 || n.member != nil && !n.member.idle() || len(n.w.broken) > 0 {
+	if !n.up || len(n.w.broken) > 0 {
 		return
 	}
+	hasWork := n.pending > 0 || len(n.tasks) > 0
+	logIsBusy := n.member != nil && !n.member.idle()
+	if hasWork || logIsBusy {
+		return
+	}
+
 	answers := map[uint64]func(){}
 	n.lastAnswers = answers
 	n.coordinator.Close()

@@ -59,11 +59,14 @@ func (d *database) newStatement(xid string, row int, done func(bool)) *statement
 func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 	w := d.w
 	s := d.newStatement(in.xid, row, done)
-	s.mark, s.holder = in.mark, s.holder+in.mark
-	s.delta, s.explicit = delta, w.rng.IntN(2) == 0
+	s.mark = in.mark
+	s.holder += in.mark
+	s.delta = delta
+	s.explicit = w.rng.IntN(2) == 0
 	// An ordered rush must have no lock upgrades, and a shared credit and debit of the same row would need one.
 	s.rises = w.plan.Rising && delta > 0 && (w.rush == nil || !w.rush.ordered)
-	if other := w.rng.IntN(min(len(d.rows), 3)); w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
+	other := w.rng.IntN(min(len(d.rows), 3))
+	if w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
 		s.other = lockKey(other)
 	}
 	if !s.explicit && w.plan.Log {
@@ -124,7 +127,10 @@ func (s *statement) shared(key string) int {
 
 // groups returns the lock groups for a lock key. It sometimes drops them, as an older node would.
 func (s *statement) groups(key string) (groups protocol.LockGroups) {
-	if key == s.other || !s.rises || s.d.w.rush == nil && s.d.w.chance(0.1) {
+	if key == s.other || !s.rises {
+		return ""
+	}
+	if s.d.w.rush == nil && s.d.w.chance(0.1) {
 		return ""
 	}
 	return groups.With(len(lockKey(s.row)), "balance")
@@ -166,7 +172,7 @@ func (s *statement) queue() {
 	s.unlock()
 	s.holder = s.d.w.newName() + s.mark
 	s.reserve(s.firstRows(), s.timeLeft(), func(granted bool) {
-		if granted || s.explicit && s.d.w.chance(0.5) {
+		if granted || (s.explicit && s.d.w.chance(0.5)) {
 			s.run()
 		} else {
 			s.fail()
@@ -178,7 +184,8 @@ func (s *statement) run() { s.lock(s.d.w.now + localLockWait) }
 
 // lock waits for the row's local lock until the given time, and then continues with the statement.
 func (s *statement) lock(until time.Duration) {
-	d, w := s.d, s.d.w
+	d := s.d
+	w := d.w
 	switch {
 	case d.locked[s.row] && w.now < until:
 		w.after(w.between(time.Millisecond, 30*time.Millisecond), d.alive(func() { s.lock(until) }))
@@ -190,7 +197,8 @@ func (s *statement) lock(until time.Duration) {
 		w.rush.endTurns(s.holder)
 		s.end(false)
 	default:
-		d.locked[s.row], s.locked = true, true
+		d.locked[s.row] = true
+		s.locked = true
 		if s.explicit && s.other != "" {
 			s.readOther()
 		} else {
@@ -234,6 +242,7 @@ func (s *statement) register() {
 	}
 	hadTurn := d.w.rush.endTurns(s.holder)
 	d.registerWith(e, m, func(r *protocol.BranchRegisterResult) {
+		lockConflict := r != nil && r.Exception == protocol.ExceptionLockKeyConflict
 		switch {
 		case r != nil && r.Code == protocol.ResultSuccess:
 			s.locked = false
@@ -241,7 +250,7 @@ func (s *statement) register() {
 		case hadTurn:
 			d.w.violate("queue", "%s had its turn at %s, and its registration failed: %+v", s.xid, m.LockKey, r)
 			s.fail()
-		case r != nil && r.Exception == protocol.ExceptionLockKeyConflict && !s.explicit && s.timeLeft() > 0:
+		case lockConflict && !s.explicit && s.timeLeft() > 0:
 			s.queue()
 		default:
 			s.fail()
@@ -251,7 +260,8 @@ func (s *statement) register() {
 
 func (s *statement) unlock() {
 	if s.locked {
-		s.d.locked[s.row], s.locked = false, false
+		s.d.locked[s.row] = false
+		s.locked = false
 	}
 }
 

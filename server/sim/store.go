@@ -83,7 +83,8 @@ func (s *distantStore) Apply(ctx context.Context, b *storage.Batch) error {
 	if err := s.arrives(); err != nil {
 		return err
 	}
-	if b.Finish == nil && (b.Revision == 0 || len(b.Add) > 0) && s.n.w.strikes(refusingStore, s.n.w.plan.StoreRefuses) {
+	growsStore := b.Finish == nil && (b.Revision == 0 || len(b.Add) > 0)
+	if growsStore && s.n.w.strikes(refusingStore, s.n.w.plan.StoreRefuses) {
 		return storage.ErrFull
 	}
 	err := s.Store.Apply(ctx, b)

@@ -21,7 +21,8 @@ type task struct {
 // spawn runs f as a task of the node. With a Raft log no code waits for the store, so f is a plain event instead of a
 // coroutine.
 func (n *node) spawn(f func()) {
-	if life := n.life; n.member != nil {
+	if n.member != nil {
+		life := n.life
 		n.pending++
 		n.w.after(n.w.between(0, time.Millisecond), func() {
 			n.awake(func() {

@@ -78,7 +78,8 @@ func (t *transaction) begin() {
 	if t.saga {
 		name = sagaName
 	}
-	m := &protocol.GlobalBegin{Name: name, TimeoutMillis: int32(t.w.between(1_000, 10_000))}
+	timeoutMillis := int32(t.w.between(1_000, 10_000)) // The numbers are milliseconds, although between is typed for durations.
+	m := &protocol.GlobalBegin{Name: name, TimeoutMillis: timeoutMillis}
 	if t.w.rush != nil {
 		m.TimeoutMillis = int32(2 * rushWait.Milliseconds())
 	}
@@ -164,10 +165,11 @@ func (t *transaction) work(s step, finish func(ok bool)) {
 
 // invoke makes one attempt to call a service. mark is appended to the request key of the branch.
 func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
-	open := true
+	// once is called for both the reply and the timeout, but only the first call counts.
+	finished := false
 	once := func(ok bool) {
-		if open {
-			open = false
+		if !finished {
+			finished = true
 			finish(ok)
 		}
 	}
@@ -176,7 +178,8 @@ func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
 	}
 	run := func() {
 		if s.at.running() {
-			s.at.work(scope{t.xid, t.qiao, mark}, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
+			in := scope{xid: t.xid, qiao: t.qiao, mark: mark}
+			s.at.work(in, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
 		}
 	}
 	if t.qiao && t.w.plan.Claims {

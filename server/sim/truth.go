@@ -35,7 +35,7 @@ type truth struct {
 	w       *world
 	records map[string]*record
 	// clientViews records the clients' view of each transaction, by XID, even if its begin is not durable.
-	begun map[string]*begun
+	clientViews map[string]*clientView
 	// beginReplies counts, for each XID, the begin responses that have returned it.
 	answers map[string]int
 	// ids maps every transaction ID and branch ID that was ever stored to its XID.
@@ -47,8 +47,8 @@ type truth struct {
 	clock int64
 }
 
-// begun records the clients' requests and observations for a transaction, which may not be durable.
-type begun struct {
+// clientView records the clients' requests and observations for a transaction, which may not be durable.
+type clientView struct {
 	// asked records, indexed by decision, whether a client has requested that decision.
 	asked [3]bool
 	// reportedUnknown is true if a client was informed that the transaction does not exist, before its begin was
@@ -68,7 +68,7 @@ type begun struct {
 type record struct {
 	state    storage.State
 	decision decision
-	*begun
+	*clientView
 	// everDurable records, indexed by decision, whether that decision has ever been durable. Only a saga can change its
 	// decision afterwards.
 	was [3]bool
@@ -101,7 +101,15 @@ func (t *truth) waits(branchID int64) bool {
 }
 
 func newTruth(w *world, s storage.Store) *truth {
-	return &truth{Store: s, w: w, records: make(map[string]*record), begun: make(map[string]*begun), answers: make(map[string]int), ids: make(map[int64]string), entries: make(map[uint64]entry)}
+	return &truth{
+		Store:       s,
+		w:           w,
+		records:     make(map[string]*record),
+		clientViews: make(map[string]*clientView),
+		answers:     make(map[string]int),
+		ids:         make(map[int64]string),
+		entries:     make(map[uint64]entry),
+	}
 }
 
 // Apply implements storage.Store.
@@ -122,7 +130,7 @@ func (t *truth) applied(b *storage.Batch) {
 		return
 	}
 	if r == nil {
-		r = &record{branches: make(map[int64]storage.Branch), begun: t.about(b.XID)}
+		r = &record{branches: make(map[int64]storage.Branch), clientView: t.about(b.XID)}
 		t.records[b.XID] = r
 		t.used(b.Global.ID, b.XID)
 		if r.unknown {
@@ -136,7 +144,8 @@ func (t *truth) applied(b *storage.Batch) {
 		t.w.violate("store", "%s: applied what does not follow from revision %d: %v", b.XID, before.Revision, err)
 		return
 	}
-	if told, err := before.After(b); err != nil || !reflect.DeepEqual(*told, after) {
+	predicted, err := before.After(b)
+	if err != nil || !reflect.DeepEqual(*predicted, after) {
 		t.w.violate("store", "%s@%d: the coordinator takes the Batch to lead elsewhere than it does: %v", b.XID, b.Revision, err)
 	}
 	byHand := len(b.Notes) > 0
@@ -191,11 +200,11 @@ func (t *truth) Finished(_ *storage.State, b *storage.Batch) {
 func (*truth) InDoubt(*storage.Batch) {}
 
 // about returns the clients' record of a transaction, creating it if necessary.
-func (t *truth) about(xid string) *begun {
-	if t.begun[xid] == nil {
-		t.begun[xid] = &begun{}
+func (t *truth) about(xid string) *clientView {
+	if t.clientViews[xid] == nil {
+		t.clientViews[xid] = &clientView{}
 	}
-	return t.begun[xid]
+	return t.clientViews[xid]
 }
 
 // used records an ID, and checks that it has never been used before (I8).
@@ -231,7 +240,8 @@ func (t *truth) decided(r *record, b *storage.Batch) {
 	}
 	r.decision = now
 	r.was[now] = true
-	switch overdue := b.At >= r.state.Global.Deadline(); {
+	overdue := b.At >= r.state.Global.Deadline()
+	switch {
 	case now == commit && r.givenUp:
 		t.w.violate("I10", "%s: committed after its client took it for rolled back", b.XID)
 	case now == commit && !r.asked[commit]:
@@ -285,7 +295,9 @@ func (t *truth) checkLocks(r *record, before *storage.State) {
 		if r.decision == commit && b.Locked {
 			t.w.violate("I4", "%s: commit is decided, branch %d still holds its locks", r.state.XID, b.ID)
 		}
-		if old := before.Branch(b.ID); r.decision == rollback && old != nil && old.Locked && !b.Locked {
+		old := before.Branch(b.ID)
+		lostLocks := old != nil && old.Locked && !b.Locked
+		if r.decision == rollback && lostLocks {
 			t.w.violate("I4", "%s: branch %d lost its locks before it was rolled back", r.state.XID, b.ID)
 		}
 	}
@@ -367,7 +379,8 @@ func (t *truth) answered(n *node, r request, answer protocol.Message, head ext.H
 		if m.Code != protocol.ResultSuccess {
 			return
 		}
-		if rec := t.records[r.message.(*protocol.BranchRegister).XID]; rec == nil || rec.branches[m.BranchID].ID == 0 {
+		rec := t.records[r.message.(*protocol.BranchRegister).XID]
+		if rec == nil || rec.branches[m.BranchID].ID == 0 {
 			t.w.violate("I2", "branch %d was acknowledged and is not durable", m.BranchID)
 		}
 	case *protocol.GlobalCommitResult:

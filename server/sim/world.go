@@ -90,7 +90,8 @@ func newWorld(seed uint64, o Options) *world {
 		w.plan.ReadMemory = []int{4 << 10, 1 << 20}[seed%2] // The smaller size holds about three transactions.
 	}
 	if o.Receipts {
-		w.plan.Receipts, w.plan.Reserves = true, true // only that path of AT has request keys
+		w.plan.Receipts = true
+		w.plan.Reserves = true // Under AT, only clients that reserve rows send request keys.
 	}
 	w.logf("seed %d: %+v", seed, w.plan)
 
@@ -139,8 +140,9 @@ func (w *world) runUntil(end time.Duration) {
 			return
 		}
 		w.now = at
-		w.events.pop()()
-		w.sure()
+		run := w.events.pop()
+		run()
+		w.sure() // This checks I9 after every event.
 	}
 }
 

@@ -96,7 +96,8 @@ func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 			return
 		}
 		b := &xaBranch{row: row, delta: delta}
-		d.branches[r.BranchID], d.locked[row] = b, b
+		d.branches[r.BranchID] = b
+		d.locked[row] = b
 		d.w.after(d.w.latency(), d.alive(func() {
 			switch {
 			case b.state == xaRolledBack: // rolled back by phase two

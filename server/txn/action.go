@@ -94,7 +94,8 @@ var (
 	}}
 	later = action{name: "schedule the next attempt after a growing wait", run: func(st *step) {
 		g := st.global()
-		g.Attempts = min(max(g.Attempts, ^g.Attempts), math.MaxInt32-1) + 1
+		attempts := max(g.Attempts, ^g.Attempts) // A stopped transaction stores the complement: see IsStopped.
+		g.Attempts = min(attempts, math.MaxInt32-1) + 1
 		g.DueAt = st.now + st.backoff(g.Attempts)
 	}}
 	awaitAnswers = action{name: "schedule the next attempt in case no answer comes", run: func(st *step) {
@@ -168,15 +169,17 @@ func (st *step) storeCause() {
 	case Operate:
 		cause = e.Cause
 	}
-	if cause != "" {
-		for i := range st.s.Branches {
-			// The cause is kept longer than the branches, so hide the credentials while their resource ids are known.
-			id := st.s.Branches[i].ResourceID
-			cause = strings.ReplaceAll(cause, id, protocol.HideCredentials(id))
-		}
-		g := st.global()
-		g.Labels = g.Labels.With(storage.LabelCause, protocol.Truncate(cause, protocol.MaxCause))
+	if cause == "" {
+		return
 	}
+
+	// The cause is kept longer than the branches, so hide the credentials while their resource ids are known.
+	for i := range st.s.Branches {
+		id := st.s.Branches[i].ResourceID
+		cause = strings.ReplaceAll(cause, id, protocol.HideCredentials(id))
+	}
+	g := st.global()
+	g.Labels = g.Labels.With(storage.LabelCause, protocol.Truncate(cause, protocol.MaxCause))
 }
 
 // withParticipants returns the transaction's labels plus a label that lists the applications of its branches. Phase two

@@ -33,7 +33,8 @@ func CallEventOf(b *storage.Branch) (ext.CallEvent, bool) {
 func findUnverifiedOrphans(s *storage.State, periods ext.Periods, calls ext.CallNames) *Mismatch {
 	if orphans := abandonedWork(s); len(orphans) > 0 {
 		m := orphanMismatch(s, orphans, calls, ": its caller had hung up or timed out")
-		m.Unverified = !slices.ContainsFunc(orphans, func(id int64) bool { return pathOf(s.Branch(id)) != "" })
+		hasCallPath := func(id int64) bool { return pathOf(s.Branch(id)) != "" }
+		m.Unverified = !slices.ContainsFunc(orphans, hasCallPath)
 		return m
 	}
 	if orphans := workOfFailedCalls(s, periods); len(orphans) > 0 {
@@ -50,7 +51,8 @@ func abandonedWork(s *storage.State) (ids []int64) {
 	// abandonedPaths holds the paths of the abandoned handler runs.
 	var runs map[string]bool
 	for i := range s.Branches {
-		if e, ok := CallEventOf(&s.Branches[i]); ok && (e.Kind == ext.Abandoned || e.Kind == ext.AbandonedWork) {
+		e, ok := CallEventOf(&s.Branches[i])
+		if ok && (e.Kind == ext.Abandoned || e.Kind == ext.AbandonedWork) {
 			if runs == nil {
 				runs = map[string]bool{}
 			}
@@ -100,7 +102,7 @@ func workOfFailedCalls(s *storage.State, periods ext.Periods) (ids []int64) {
 
 	for period, b := range inPeriods(s) {
 		kind := periods.At(period)
-		suspect := kind == ext.PeriodFailed || kind == ext.PeriodVerified && period >= handlerFailedIn
+		suspect := kind == ext.PeriodFailed || (kind == ext.PeriodVerified && period >= handlerFailedIn)
 		if suspect && knowsNoReceipts(b) && hasWork(b) {
 			ids = append(ids, b.ID)
 		}

@@ -46,11 +46,15 @@ func callsWithBranches(s *storage.State, calls ext.CallNames) string {
 	size := 0
 	for i := range s.Branches {
 		number := ext.CallNumber(pathOf(&s.Branches[i]))
-		if number == 0 || number > uint64(len(names)) || kept[number-1] != "" {
+		if number == 0 || number > uint64(len(names)) {
+			continue // The branch belongs to none of the named calls.
+		}
+		if kept[number-1] != "" {
 			continue
 		}
-		if name := names[number-1]; size+len(name)+int(number) <= maxCallsBytes {
-			// number allows for the spaces before the name
+		name := names[number-1]
+		spaces := int(number) // an upper bound for the spaces before the name
+		if size+len(name)+spaces <= maxCallsBytes {
 			kept[number-1] = name
 			size += len(name)
 		}

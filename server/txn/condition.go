@@ -24,11 +24,8 @@ var (
 	// dueEarly can hold on a shared store. When an earlier release adopts a transaction that a Java coordinator has
 	// written, it caps a long timeout at the largest value that it supports. The transaction is then due before its
 	// real deadline.
-	dueEarly = &condition{"the transaction is due before its time-out", func(st *step) bool {
-		g := &st.s.Global
-		return g.DueAt != 0 && g.DueAt <= st.now
-	}}
-	idle = &condition{"no branch needs a request", func(st *step) bool {
+	dueEarly = &condition{"the transaction is due before its time-out", (*step).dueTimeHasCome}
+	idle     = &condition{"no branch needs a request", func(st *step) bool {
 		return noOrders(st.s, nothingToDo)
 	}}
 	idleToCommit = &condition{"no branch needs a request to commit", func(st *step) bool {
@@ -46,23 +43,20 @@ var (
 		return !IsSaga(st.s)
 	}}
 	due = &condition{"the next attempt is due", func(st *step) bool {
-		g := &st.s.Global
-		return st.event.(Tick).Forced || g.DueAt != 0 && g.DueAt <= st.now
+		return st.event.(Tick).Forced || st.dueTimeHasCome()
 	}}
 	dueAndEmpty = &condition{"the next attempt is due and no branch is left", func(st *step) bool {
 		return due.holds(st) && len(st.s.Branches) == 0 && !IsSaga(st.s)
 	}}
-	foreign = &condition{"the next attempt is due because another program wrote the status", func(st *step) bool {
-		g := &st.s.Global
-		return g.DueAt != 0 && g.DueAt <= st.now
-	}}
+	foreign = &condition{"the next attempt is due because another program wrote the status", (*step).dueTimeHasCome}
 
 	// notSagaStep selects the registrations that are refused after the decision or the timeout. A saga's steps are
 	// exempt, because its application continues the saga at that point and registers further steps (Java:
 	// SagaCore.globalSessionStatusCheck).
 	noStep = &condition{"the branch is no step of a saga", func(st *step) bool {
 		e := st.event.(*Register)
-		return e.Type != protocol.TypeSaga && !e.Claim || !IsSaga(st.s)
+		stepOrClaim := e.Type == protocol.TypeSaga || e.Claim
+		return !stepOrClaim || !IsSaga(st.s)
 	}}
 	timeUpForBranches = &condition{"the time-out has passed, and the branch is no step of a saga", func(st *step) bool {
 		return timeUp.holds(st) && noStep.holds(st)
@@ -99,7 +93,7 @@ var (
 	hopeless = &condition{"a branch can never carry out its request", func(st *step) bool { return st.digest.hopeless }}
 	failed   = &condition{"a branch needs the request again", func(st *step) bool { return st.digest.failed }}
 	allDone  = &condition{"no branch is left", func(st *step) bool {
-		return st.digest.sagaDone || st.digest.rest == 0 && !IsSaga(st.s)
+		return st.digest.sagaDone || (st.digest.rest == 0 && !IsSaga(st.s))
 	}}
 	someOutstanding = &condition{"asynchronous answers are outstanding", func(st *step) bool {
 		return st.s.Global.Status == protocol.StatusAsyncCommitting
@@ -138,27 +132,36 @@ var (
 	// phase-two request yet. If a compensation has failed, the engine has received the request. A new step is then
 	// allowed, because the application has asked for it deliberately.
 	stepTooLate = &condition{"the saga is being undone, and no compensation has failed", func(st *step) bool {
-		failed := func(b storage.Branch) bool { return b.Status == protocol.BranchPhaseTwoRollbackFailedRetryable }
-		return st.event.(*Register).Type == protocol.TypeSaga && rollsBackOnRequest(st.s) && !slices.ContainsFunc(st.s.Branches, failed)
+		if st.event.(*Register).Type != protocol.TypeSaga || !rollsBackOnRequest(st.s) {
+			return false
+		}
+		compensationFailed := func(b storage.Branch) bool { return b.Status == protocol.BranchPhaseTwoRollbackFailedRetryable }
+		return !slices.ContainsFunc(st.s.Branches, compensationFailed)
 	}}
 	reportsFailure = reported("CommitFailed, RollbackFailed or TimeoutRollbackFailed", phases[parked]...)
 )
 
+// dueTimeHasCome reports whether the transaction has a due time, and that time has been reached.
+func (st *step) dueTimeHasCome() bool {
+	g := &st.s.Global
+	return g.DueAt != 0 && g.DueAt <= st.now
+}
+
 // rollsBackOnRequest reports whether a transaction is rolling back for a reason other than its timeout.
 func rollsBackOnRequest(s *storage.State) bool {
-	status := s.Global.Status
-	return status == protocol.StatusRollbacking || status == protocol.StatusRollbackRetrying || status == protocol.StatusRollbackFailed && IsStopped(s)
+	switch s.Global.Status {
+	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying:
+		return true
+	case protocol.StatusRollbackFailed:
+		return IsStopped(s)
+	}
+	return false
 }
 
 // reported returns a condition that holds if a SagaReport carries one of the given statuses.
 func reported(name string, statuses ...protocol.GlobalStatus) *condition {
 	return &condition{"the reported status is " + name, func(st *step) bool {
-		for _, s := range statuses {
-			if st.event.(SagaReport).Status == s {
-				return true
-			}
-		}
-		return false
+		return slices.Contains(statuses, st.event.(SagaReport).Status)
 	}}
 }
 
@@ -186,7 +189,7 @@ func (st *step) registered() *storage.Branch {
 	key := e.Key()
 	for i := range st.s.Branches {
 		b := &st.s.Branches[i]
-		if b.ID == e.ID || key != "" && requestKeyOf(b) == key {
+		if b.ID == e.ID || (key != "" && requestKeyOf(b) == key) {
 			return b
 		}
 	}

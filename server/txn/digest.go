@@ -11,13 +11,15 @@ import (
 type digest struct {
 	// done lists the ids of the branches that have completed phase two in this round.
 	done []int64
-	// hopeless is true if a branch has failed permanently, so that a retry cannot help. failed is true if a phase-two
-	// request must be retried.
-	hopeless, failed bool
-	// rest is the number of branches that remain after this round. sync is the number of remaining branches that commit
-	// synchronously.
-	rest, sync int
-	// saga is the status with which a saga's application has responded.
+	// failedPermanently is true if a branch has failed in a way that a retry cannot cure.
+	hopeless bool
+	// needsRetry is true if a phase-two request must be retried.
+	failed bool
+	// remaining is the number of branches that remain after this round.
+	rest int
+	// remainingSync is the number of remaining branches that commit synchronously.
+	sync int
+	// sagaStatus is the status with which a saga's application has responded.
 	saga protocol.BranchStatus
 	// sagaDone is true if the saga has committed or rolled back as requested.
 	sagaDone bool
@@ -64,9 +66,10 @@ func digestAnswers(st *step, e *Answers) digest {
 		}
 		problems = append(problems, st.problemOf(a, verdict))
 	}
+
 	d.count(st)
 	waits := slices.ContainsFunc(answers, func(a Answer) bool { return a.SagaWaits })
-	if d.failed && !waits || d.hopeless {
+	if d.hopeless || (d.failed && !waits) {
 		d.evidence = st.evidence(problems, answers)
 	}
 	return d
@@ -102,16 +105,23 @@ const (
 // An XA branch that its database does not know (XAER_NOTA) may still appear. It is retried until the grace period after
 // the transaction's deadline has passed, and then counts as done.
 func (st *step) verdict(rollback bool, s protocol.BranchStatus) verdict {
-	switch {
-	case !rollback && s == protocol.BranchPhaseTwoCommitted,
-		rollback && s == protocol.BranchPhaseTwoRollbacked:
+	done := protocol.BranchPhaseTwoCommitted
+	unretryable := protocol.BranchPhaseTwoCommitFailedUnretryable
+	notFound := protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable
+	if rollback {
+		done = protocol.BranchPhaseTwoRollbacked
+		unretryable = protocol.BranchPhaseTwoRollbackFailedUnretryable
+		notFound = protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable
+	}
+
+	switch s {
+	case done:
 		return branchDone
-	case !rollback && s == protocol.BranchPhaseTwoCommitFailedUnretryable,
-		rollback && s == protocol.BranchPhaseTwoRollbackFailedUnretryable:
+	case unretryable:
 		return branchHopeless
-	case !rollback && s == protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable,
-		rollback && s == protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable:
-		if st.now > st.s.Global.Deadline()+max(st.NotFoundGraceMillis, st.s.Global.Timeout()) {
+	case notFound:
+		grace := max(st.NotFoundGraceMillis, st.s.Global.Timeout())
+		if st.now > st.s.Global.Deadline()+grace {
 			return branchDone
 		}
 	}

@@ -77,7 +77,9 @@ func edges() []edge {
 			from = []protocol.GlobalStatus{protocol.StatusNone}
 		}
 		for _, row := range table[p] {
-			if row.on == onSagaReport || row.when == stops && p == parked || row.when != nil && strings.HasPrefix(row.when.name, "the saga") {
+			sagaOnly := row.on == onSagaReport || (row.when != nil && strings.HasPrefix(row.when.name, "the saga"))
+			stopsParked := row.when == stops && p == parked // This row never matches: a parked transaction has no retries to stop.
+			if sagaOnly || stopsParked {
 				continue
 			}
 			for _, s := range from {

@@ -16,13 +16,15 @@ func (st *step) refusesForHTTP() bool {
 		}
 	case *Register:
 		if protocol.IsHTTPClient(e.ClientID) {
-			code, why = protocol.ExceptionBranchRegisterFailed, st.cannotEnlist(e)
+			code = protocol.ExceptionBranchRegisterFailed
+			why = st.cannotEnlist(e)
 		}
 	}
-	if why != "" {
-		st.refuse(code, "global transaction %s: %s", st.s.XID, why)
+	if why == "" {
+		return false
 	}
-	return why != ""
+	st.refuse(code, "global transaction %s: %s", st.s.XID, why)
+	return true
 }
 
 // cannotEnlist returns the reason to refuse a registration over HTTP, or "" if it is allowed.
@@ -31,7 +33,11 @@ func (st *step) cannotEnlist(e *Register) string {
 		return "it is a saga, whose branches only its own application ends; make the call a step of that saga"
 	}
 	b := st.registered()
-	if b != nil && (b.ClientID != e.ClientID || b.ResourceID != e.ResourceID || b.ApplicationData != e.ApplicationData) {
+	if b == nil {
+		return ""
+	}
+	sameBranch := b.ClientID == e.ClientID && b.ResourceID == e.ResourceID && b.ApplicationData == e.ApplicationData
+	if !sameBranch {
 		return "the idempotency key has enlisted a different branch; repeat that request unchanged, or use a new key"
 	}
 	return ""

@@ -53,10 +53,14 @@ func (st *step) firstRound() int64 {
 // nil. Any node that repeats the requests stores a new due time first. So the requests were not repeated if
 // Answers.First still equals the stored due time.
 func (st *step) soleAnswers() []Answer {
-	if e, ok := st.event.(*Answers); ok && !e.Rollback && e.First != 0 && e.First == st.s.Global.DueAt {
-		return e.Answers
+	e, ok := st.event.(*Answers)
+	if !ok || e.Rollback {
+		return nil
 	}
-	return nil
+	if e.First == 0 || e.First != st.s.Global.DueAt {
+		return nil
+	}
+	return e.Answers
 }
 
 // reportLost emits Lost for each branch that was reported as missing, although no earlier request can have completed

@@ -69,14 +69,20 @@ func IsSaga(s *storage.State) bool {
 // This excludes a saga, whose application has such work even before the first branch. It also excludes a transaction
 // with an idempotency key, because only the store can check that the key is unused.
 func MayBeLost(s *storage.State) bool {
-	return phaseOf(s) == undecided && len(s.Branches) == 0 && !IsSaga(s) && s.Global.Labels.Get(storage.LabelClaim) == ""
+	hasNoWork := phaseOf(s) == undecided && len(s.Branches) == 0 && !IsSaga(s)
+	return hasNoWork && s.Global.Labels.Get(storage.LabelClaim) == ""
 }
 
 // nothingToDo reports whether a branch needs no phase-two request, because its local transaction failed or was
 // read-only.
 func nothingToDo(b *storage.Branch) bool {
-	return b.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b) ||
-		b.Type == protocol.TypeXA && (b.Status == protocol.BranchPhaseOneRDONLY || b.Status == protocol.BranchPhaseOnePrepareFailed)
+	switch b.Status {
+	case protocol.BranchPhaseOneFailed:
+		return !mayHaveCommitted(b)
+	case protocol.BranchPhaseOneRDONLY, protocol.BranchPhaseOnePrepareFailed:
+		return b.Type == protocol.TypeXA
+	}
+	return false
 }
 
 // NeedsPhaseTwo reports whether a branch may have work to commit or to roll back.
@@ -169,8 +175,7 @@ func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
 // request is marked as a retry.
 func order(s *storage.State, b *storage.Branch) Order {
 	data := b.ApplicationData
-	if b.Type == protocol.TypeAT && !Commits(s) &&
-		slices.ContainsFunc(Problems(s), func(p Problem) bool { return p.Branch == b.ID && p.Final() }) {
+	if b.Type == protocol.TypeAT && !Commits(s) && hasFailedPermanently(s, b) {
 		data = ext.BranchRetried.AddTo(data)
 	}
 	return Order{
@@ -181,6 +186,11 @@ func order(s *storage.State, b *storage.Branch) Order {
 		ClientID: b.ClientID,
 		Reach:    reachOf(s, b),
 	}
+}
+
+// hasFailedPermanently reports whether the transaction's evidence records a permanent failure of branch b.
+func hasFailedPermanently(s *storage.State, b *storage.Branch) bool {
+	return slices.ContainsFunc(Problems(s), func(p Problem) bool { return p.Branch == b.ID && p.Final() })
 }
 
 // sagaOrder builds the phase-two request that asks a saga's application to continue or to compensate. See

@@ -52,8 +52,11 @@ func (st *step) asked() Ask {
 // resumes reports whether the operator asks for the phase-two requests to be sent, and the state allows it. A stopped
 // transaction needs AskResume, and any other decided transaction needs AskRetry.
 func (st *step) resumes() bool {
-	wanted := st.asked() == AskRetry && !IsStopped(st.s) || st.asked() == AskResume && IsStopped(st.s)
-	return wanted && decided(st.s)
+	wanted := AskRetry
+	if IsStopped(st.s) {
+		wanted = AskResume
+	}
+	return st.asked() == wanted && decided(st.s)
 }
 
 // resolved returns the branch that the operator asks to resolve. It returns nil for other actions, for an unknown
@@ -69,7 +72,7 @@ func (st *step) resolved() *storage.Branch {
 // again. An AT participant checks its undo record during a rollback, and an XA participant checks the database's list
 // of prepared branches.
 func verifiedByService(s *storage.State, b *storage.Branch) bool {
-	return b.Type == protocol.TypeXA || b.Type == protocol.TypeAT && !Commits(s)
+	return b.Type == protocol.TypeXA || (b.Type == protocol.TypeAT && !Commits(s))
 }
 
 // harmless reports whether a late phase-two request for the branch cannot undo the operator's repair.
@@ -89,7 +92,10 @@ func (st *step) inTurn(b *storage.Branch) bool {
 // mayForget reports whether a resolved branch may be removed without a phase-two request. That is allowed if its
 // participant cannot verify the repair, and no late request can undo the repair.
 func (st *step) mayForget(b *storage.Branch) bool {
-	return b != nil && !verifiedByService(st.s, b) && (harmless(st.s, b) || !st.event.(Operate).Reachable)
+	if b == nil || verifiedByService(st.s, b) {
+		return false
+	}
+	return harmless(st.s, b) || !st.event.(Operate).Reachable
 }
 
 // These are the conditions for an operator's actions.
@@ -176,7 +182,8 @@ var (
 			return
 		}
 		orders := st.rollbackOrders(st.after())
-		o := &orders[slices.IndexFunc(orders, func(o Order) bool { return o.BranchID == b.ID })]
+		i := slices.IndexFunc(orders, func(o Order) bool { return o.BranchID == b.ID })
+		o := &orders[i]
 		o.ApplicationData = ext.BranchResolved.AddTo(o.ApplicationData)
 		if IsStopped(st.s) {
 			o.ApplicationData = ext.WithoutOrigin(o.ApplicationData)
@@ -211,7 +218,9 @@ var (
 	refuseUnfit = action{effect: true, name: "refuse, naming what is possible instead", run: func(st *step) {
 		var obstacle Obstacle
 		why, remedy := st.refusalReason()
-		if b := st.resolved(); b != nil && !verifiedByService(st.s, b) && !HasFence(b) && !Parked(st.s) {
+		b := st.resolved()
+		lacksProtection := b != nil && !verifiedByService(st.s, b) && !HasFence(b)
+		if lacksProtection && !Parked(st.s) {
 			obstacle = RetriesRunning
 		}
 		st.refuseAt(obstacle, remedy, "transaction "+st.s.XID+" "+why)
@@ -312,7 +321,7 @@ const (
 // distinguish it from a real failure, Attempts is stored as its bitwise complement, which is negative: 3 becomes -4.
 // Seata's own two Stop statuses also count as stopped.
 func IsStopped(s *storage.State) bool {
-	return phaseOf(s) == parked && (s.Global.Attempts < 0 || continued(s.Global.Status) != s.Global.Status && isStop(s.Global.Status))
+	return phaseOf(s) == parked && (s.Global.Attempts < 0 || isStop(s.Global.Status))
 }
 
 // isStopStatus reports whether s is one of Seata's two statuses for stopped retries.

@@ -87,7 +87,8 @@ func parseProblems(evidence string) (all []Problem) {
 		return nil
 	}
 	for line := range strings.SplitSeq(evidence, "\n") {
-		if more, further := strings.CutPrefix(line, "\t"); further && len(all) > 0 {
+		more, further := strings.CutPrefix(line, "\t")
+		if further && len(all) > 0 {
 			all[len(all)-1].Text += "\n" + more
 		} else {
 			all = append(all, parseProblem(line))
@@ -104,12 +105,14 @@ func parseProblems(evidence string) (all []Problem) {
 func parseProblem(line string) Problem {
 	head, text, _ := strings.Cut(line, problemColon)
 	number, at, _ := strings.Cut(strings.TrimPrefix(head, problemHead), problemAt)
-	id, err1 := strconv.ParseInt(number, 10, 64)
-	moment, err2 := time.Parse(time.RFC3339, at)
-	if err1 != nil || err2 != nil {
+	id, idErr := strconv.ParseInt(number, 10, 64)
+	moment, timeErr := time.Parse(time.RFC3339, at)
+	if idErr != nil || timeErr != nil {
 		return Problem{Text: line}
 	}
 	p := Problem{Branch: id, At: moment.UnixMilli(), Text: text}
+
+	// If the first word of the text is the name of a status, move it to p.Status.
 	name, rest, _ := strings.Cut(text, " ")
 	for status := protocol.BranchRegistered; status <= protocol.BranchStopRetry; status++ {
 		if status.String() == name {
@@ -122,14 +125,17 @@ func parseProblem(line string) Problem {
 
 // stored encodes the problem for storage.Global.Evidence.
 func (p Problem) stored() string {
-	text := strings.ReplaceAll(strings.ReplaceAll(rowdiff.Join(p.Text, p.Rows), "\r", ""), "\n", furtherLine)
+	text := rowdiff.Join(p.Text, p.Rows)
+	text = strings.ReplaceAll(text, "\r", "")
+	text = strings.ReplaceAll(text, "\n", furtherLine)
 	if p.Branch == 0 {
 		return text
 	}
 	if p.Status != protocol.BranchUnknown {
 		text = strings.TrimSpace(p.Status.String() + " " + text)
 	}
-	return problemHead + strconv.FormatInt(p.Branch, 10) + problemAt + time.UnixMilli(p.At).UTC().Format(time.RFC3339) + problemColon + text
+	at := time.UnixMilli(p.At).UTC().Format(time.RFC3339)
+	return problemHead + strconv.FormatInt(p.Branch, 10) + problemAt + at + problemColon + text
 }
 
 // problemOf converts an unsuccessful response to a Problem, and truncates its text. It keeps the report of differing
@@ -152,10 +158,13 @@ func (st *step) problemOf(a Answer, v verdict) Problem {
 // no longer responds.
 func (st *step) evidence(found []Problem, answers []Answer) string {
 	for _, p := range Problems(st.s) {
-		answered := slices.ContainsFunc(answers, func(a Answer) bool {
-			return a.BranchID == p.Branch && (a.Status != protocol.BranchUnknown || p.Status == protocol.BranchUnknown)
-		})
-		if !answered && p.Branch != 0 {
+		replacesProblem := func(a Answer) bool {
+			if a.BranchID != p.Branch {
+				return false
+			}
+			return a.Status != protocol.BranchUnknown || p.Status == protocol.BranchUnknown
+		}
+		if p.Branch != 0 && !slices.ContainsFunc(answers, replacesProblem) {
 			found = append(found, p)
 		}
 	}

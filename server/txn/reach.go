@@ -24,7 +24,8 @@ const (
 
 // reachOf returns the processes that may carry out the phase-two request for b.
 func reachOf(s *storage.State, b *storage.Branch) Reach {
-	switch m, _ := modeOf(b.Type); {
+	m, _ := modeOf(b.Type)
+	switch {
 	case !m.anyApplication:
 		return SameApplication
 	case !byGoSDK(b) || Commits(s): // A commit only deletes the undo record.

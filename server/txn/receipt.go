@@ -23,7 +23,10 @@ import (
 var (
 	mismatched = &condition{"a checked commit's receipt differs from the branches", func(st *step) bool {
 		e := st.event.(Commit)
-		return st.mismatch != nil && e.Checked && (!st.mismatch.Unverified || e.RollbackOnFailedCalls)
+		if st.mismatch == nil || !e.Checked {
+			return false
+		}
+		return !st.mismatch.Unverified || e.RollbackOnFailedCalls
 	}}
 	mismatchedAndIdle = &condition{"a checked commit's receipt differs and no branch needs a request", func(st *step) bool {
 		return mismatched.holds(st) && idle.holds(st)
@@ -36,25 +39,30 @@ var (
 		g.Labels = g.Labels.With(storage.LabelCause, string(st.mismatch.Kind)+": "+st.mismatch.Cause)
 	}}
 	reportMismatch = action{effect: true, name: "report a receipt that differs", run: func(st *step) {
-		if h := st.mismatch; h != nil {
-			kind := h.Kind
-			outcome := "committed, although "
-			if mismatched.holds(st) {
-				kind = kind.WhenRefused()
-				outcome = "refused to commit, because "
-			}
-			found := st.hazard(kind, outcome+h.Cause)
-			found.Service = h.Service
-			found.Call = h.Call
-			found.Table = h.Table
-			if len(h.Offenders) > 0 {
-				found.Branch = h.Offenders[0]
-			}
-			st.emit(found)
-			if mismatched.holds(st) || !st.event.(Commit).Checked {
-				// The sender of a checked commit interprets any Mismatch as a refusal.
-				st.emit(*h)
-			}
+		m := st.mismatch
+		if m == nil {
+			return
+		}
+		refused := mismatched.holds(st)
+		kind := m.Kind
+		outcome := "committed, although "
+		if refused {
+			kind = kind.WhenRefused()
+			outcome = "refused to commit, because "
+		}
+
+		hazard := st.hazard(kind, outcome+m.Cause)
+		hazard.Service = m.Service
+		hazard.Call = m.Call
+		hazard.Table = m.Table
+		if len(m.Offenders) > 0 {
+			hazard.Branch = m.Offenders[0]
+		}
+		st.emit(hazard)
+
+		// The sender of a checked commit interprets any Mismatch as a refusal.
+		if refused || !st.event.(Commit).Checked {
+			st.emit(*m)
 		}
 	}}
 	// recallMismatch reports the stored mismatch again when a client repeats its commit because the first reply was
@@ -67,16 +75,23 @@ var (
 	}}
 	reportLateWrite = action{effect: true, name: "report a new branch after a commit", run: func(st *step) {
 		e := st.event.(*Register)
-		committed := st.s.Outcome == protocol.StatusCommitted || !st.s.Finished() && Commits(st.s)
-		if r, ok := revocationOf(e.ResourceID, e.RequestKey, e.ApplicationData); ok && r.Scope != 0 && committed {
+		committed := st.s.Outcome == protocol.StatusCommitted || (!st.s.Finished() && Commits(st.s))
+		if !committed {
+			return
+		}
+
+		if r, ok := revocationOf(e.ResourceID, e.RequestKey, e.ApplicationData); ok && r.Scope != 0 {
 			st.emit(st.lateWrite(e, "a handler of "+e.ClientID+" has failed after its reply began, and after the transaction had committed"))
 		}
-		if c, ok := callEventOf(e.ResourceID, e.RequestKey); ok && c.Kind == ext.AbandonedWork && committed {
+		if c, ok := callEventOf(e.ResourceID, e.RequestKey); ok && c.Kind == ext.AbandonedWork {
 			h := st.lateWrite(e, "a handler of "+e.ClientID+" has a branch for a caller that had given up, and the transaction has committed")
 			h.Kind = ext.HazardOrphan
 			st.emit(h)
 		}
-		if !committed || e.Claim || ext.LocksOnly(e.ApplicationData) || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {
+
+		writesNothing := e.Claim || ext.LocksOnly(e.ApplicationData)
+		inSaga := e.Type == protocol.TypeSaga || IsSaga(st.s)
+		if writesNothing || inSaga || st.registered() != nil {
 			return
 		}
 		cause := fmt.Sprintf("a new %s branch %s was refused, because the transaction had committed", e.Type, origin(e.ClientID, e.ResourceID))
@@ -194,9 +209,14 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].works })
 	count := r.Folded.Count - working.Count
 	sum := r.Folded.Sum - working.Sum
-	switch {
-	case hasSubset(optional, count, sum), len(excused) > 0 && hasSubset(append(excused, optional...), count, sum):
+	if hasSubset(optional, count, sum) {
 		return nil
+	}
+	if len(excused) > 0 && hasSubset(append(excused, optional...), count, sum) {
+		return nil
+	}
+
+	switch {
 	case r.Folded.Count > found:
 		return mismatchf(ext.HazardLostBranch, "the coordinator's store has the branches of only %d of the %d calls that the receipt sums up", found, r.Folded.Count)
 	case r.Folded != ext.Digest{}:
@@ -228,7 +248,8 @@ func (m *Mismatch) blame(s *storage.State, offenders []int64, calls ext.CallName
 func firstTables(lockKey string) (tables []string) {
 	const most = 3
 	_ = storage.EachRow(lockKey, func(table, _ string) error { // For a malformed key, use the tables found before the error.
-		if len(tables) < most && !slices.ContainsFunc(tables, func(other string) bool { return strings.EqualFold(other, table) }) {
+		sameTable := func(other string) bool { return strings.EqualFold(other, table) }
+		if len(tables) < most && !slices.ContainsFunc(tables, sameTable) {
 			tables = append(tables, table)
 		}
 		return nil
@@ -260,7 +281,10 @@ func behind(call string) string {
 func hasWork(b *storage.Branch) bool {
 	ownData := b.Type == protocol.TypeAT || b.Type == protocol.TypeXA // For other types, the data belongs to the application.
 	onlyLocks := ext.LocksOnly(b.ApplicationData) || ext.BranchUnchanged.In(b.ApplicationData)
-	return !nothingToDo(b) && !(ownData && onlyLocks)
+	if ownData && onlyLocks {
+		return false
+	}
+	return !nothingToDo(b)
 }
 
 // maxSearch limits the number of steps in hasSubset. It is enough to find any subset of 16 ids, or a subset that leaves
@@ -275,10 +299,12 @@ func hasSubset(ids []uint64, count, sum uint64) bool {
 		return false
 	}
 	if count > n/2 { // Search for the complement, which is smaller.
-		count, sum = n-count, -sum
+		var total uint64
 		for _, id := range ids {
-			sum += id
+			total += id
 		}
+		count = n - count
+		sum = total - sum
 	}
 
 	steps := 0

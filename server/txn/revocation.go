@@ -56,7 +56,7 @@ func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
 	if r.Except.Folded.Count > 0 { // The valid scopes are not all listed, so the path stays unverified.
 		return
 	}
-	rest := remainder{map[uint64]bool{}, map[string]bool{}}
+	rest := remainder{scopes: map[uint64]bool{}, unverified: map[string]bool{}}
 	for _, w := range r.Except.Scopes {
 		rest.scopes[w.Scope] = true
 	}
@@ -109,7 +109,8 @@ func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *M
 func workOf(s *storage.State, selects func(ext.Mark) bool) (ids []int64) {
 	for i := range s.Branches {
 		b := &s.Branches[i]
-		if mark, marked := ext.ParseMark(requestKeyOf(b)); marked && hasWork(b) && selects(mark) {
+		mark, marked := ext.ParseMark(requestKeyOf(b))
+		if marked && hasWork(b) && selects(mark) {
 			ids = append(ids, b.ID)
 		}
 	}

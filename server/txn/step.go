@@ -103,7 +103,8 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	if d == nil {
 		d = new(draft)
 	}
-	p.spare, p.last = nil, d
+	p.spare = nil
+	p.last = d
 	*st = step{Machine: m, s: s, now: now, event: e, draft: d, batch: &d.batch, effects: p.effects}
 
 	if answers, ok := e.(*Answers); ok {
@@ -142,7 +143,8 @@ func (p *Stepper) Reuse() {
 	}
 	clear(d.batch.Add)
 	d.batch = storage.Batch{Add: d.batch.Add[:0], Remove: d.batch.Remove[:0]}
-	p.last, p.spare = nil, d
+	p.last = nil
+	p.spare = d
 }
 
 // step is the working state of one transition. Conditions read it, and actions add changes and Effects to it.
@@ -174,7 +176,10 @@ func (st *step) run() error {
 	on := st.event.kind()
 	for i := range table[phase] {
 		row := &table[phase][i]
-		if row.on != on || row.when != nil && !row.when.holds(st) {
+		if row.on != on {
+			continue
+		}
+		if row.when != nil && !row.when.holds(st) {
 			continue
 		}
 		for j := range row.do {

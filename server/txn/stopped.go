@@ -22,7 +22,11 @@ var whileStopped = []transition{
 
 var (
 	late = &condition{"the retries are stopped, and the answers are to requests as decided", func(st *step) bool {
-		return IsStopped(st.s) && st.event.(*Answers).Rollback != Commits(st.s) && !nothingNew.holds(st)
+		if !IsStopped(st.s) {
+			return false
+		}
+		matchesDecision := st.event.(*Answers).Rollback != Commits(st.s)
+		return matchesDecision && !nothingNew.holds(st)
 	}}
 	lateAndDone = &condition{"the retries are stopped, and no branch is left", func(st *step) bool {
 		return late.holds(st) && allDone.holds(st)

@@ -67,7 +67,8 @@ var (
 // unprepared returns a branch whose failure rules out a commit, or nil.
 func (st *step) unprepared() *storage.Branch {
 	if e, ok := st.event.(Report); ok {
-		if b := st.s.Branch(e.BranchID); b != nil && b.Type == protocol.TypeXA && e.Status == protocol.BranchPhaseOnePrepareFailed {
+		b := st.s.Branch(e.BranchID)
+		if b != nil && b.Type == protocol.TypeXA && e.Status == protocol.BranchPhaseOnePrepareFailed {
 			return b
 		}
 		return nil
@@ -75,8 +76,9 @@ func (st *step) unprepared() *storage.Branch {
 	commit, _ := st.event.(Commit)
 	strict := st.RollbackOnXAFailure || commit.RollbackOnXAFailure
 	for i := range st.s.Branches {
+		b := &st.s.Branches[i]
 		// Other programs and older nodes do store PhaseOnePrepareFailed.
-		if b := &st.s.Branches[i]; b.Status == protocol.BranchPhaseOnePrepareFailed || strict && mayBeUnprepared(b) {
+		if b.Status == protocol.BranchPhaseOnePrepareFailed || (strict && mayBeUnprepared(b)) {
 			return b
 		}
 	}

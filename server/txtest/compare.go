@@ -56,8 +56,17 @@ var modificationName = regexp.MustCompile(`(?i)update|modif`)
 // if times are the flow's only changes in that table. A column whose name matches modificationName is exempt from these
 // two exceptions.
 func (d difference) isModificationTime(work differences) bool {
-	return d.got.now && (modificationName.MatchString(d.column) || d.want.text != null && d.want.text != "0" &&
-		slices.ContainsFunc(work, func(w difference) bool { return w.table == d.table && !w.got.now }))
+	if !d.got.now {
+		return false
+	}
+	if modificationName.MatchString(d.column) {
+		return true
+	}
+	if d.want.text == null || d.want.text == "0" {
+		return false
+	}
+	changesOtherData := func(w difference) bool { return w.table == d.table && !w.got.now }
+	return slices.ContainsFunc(work, changesOtherData)
 }
 
 // columns is a set of column names, each qualified by its table's name in the snapshot.
@@ -71,7 +80,8 @@ func compare(want, got snapshot, generated columns) (all differences) {
 	tables := maps.Clone(want)
 	maps.Copy(tables, got)
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
-		all = append(all, comparison{name, tables[name], generated}.diff(want[name].rows, got[name].rows)...)
+		c := comparison{name: name, table: tables[name], generated: generated}
+		all = append(all, c.diff(want[name].rows, got[name].rows)...)
 	}
 	return all
 }
@@ -146,7 +156,8 @@ func (c comparison) mostSimilar(r row, candidates []row) (index int) {
 	fewest := len(c.columns)
 	for i, other := range candidates[:min(len(candidates), window)] {
 		if n := len(c.differing(r, other)); n < fewest {
-			index, fewest = i, n
+			index = i
+			fewest = n
 		}
 	}
 	return index
@@ -184,9 +195,12 @@ func describe(r row, columns []string) string {
 func differingColumns(a, b snapshot) columns {
 	found := columns{}
 	for name, t := range a {
+		if name == stateTable {
+			continue
+		}
 		for _, column := range t.columns {
-			only := comparison{table: table{columns: []string{column}}}
-			if name != stateTable && len(only.subtract(t.rows, b[name].rows)) > 0 {
+			oneColumn := comparison{table: table{columns: []string{column}}}
+			if len(oneColumn.subtract(t.rows, b[name].rows)) > 0 {
 				found[name+"."+column] = true
 			}
 		}

@@ -72,10 +72,19 @@ func Start(t testing.TB) *Coordinator {
 func (c *Coordinator) settle(ctx context.Context) error {
 	for {
 		var open storage.State
-		err := c.store.Scan(context.WithoutCancel(ctx), 0, func(s storage.State) bool { open = s; return false })
-		switch g := open.Global; {
-		case err != nil || !open.Exists():
+		err := c.store.Scan(context.WithoutCancel(ctx), 0, func(s storage.State) bool {
+			open = s
+			return false // One unfinished transaction is enough.
+		})
+		if err != nil {
 			return err
+		}
+		if !open.Exists() {
+			return nil
+		}
+
+		g := open.Global
+		switch {
 		case g.DueAt == 0:
 			return fmt.Errorf("transaction %s has stopped for an operator (%v); look for a write to its rows without its context:\n%s", g.Name, g.Status, problems(&open))
 		case ctx.Err() != nil:
@@ -143,14 +152,20 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 		}
 	case *protocol.BranchRegister:
 		f.injector.update(func(o *observed) {
-			o.compensated = o.compensated || m.Type != protocol.TypeAT && m.Type != protocol.TypeXA
+			if m.Type != protocol.TypeAT && m.Type != protocol.TypeXA {
+				o.compensated = true
+			}
 		})
 		if _, hit := f.injector.reach(registration, branchName(from, m)); hit {
 			reply(coordinator.Failed(m, "txtest has failed the registration"), nil)
 			return true
 		}
 	case *protocol.GlobalReport:
-		f.injector.update(func(o *observed) { o.resumed = o.resumed || m.Status == protocol.StatusCommitRetrying })
+		f.injector.update(func(o *observed) {
+			if m.Status == protocol.StatusCommitRetrying {
+				o.resumed = true
+			}
+		})
 	}
 	return f.Coordinator.Handle(from, m, head, reply)
 }

@@ -57,7 +57,8 @@ type fault struct {
 func (o observed) faults() []fault {
 	var undoing, others []fault
 	for _, p := range o.points {
-		switch f := (fault{at: p}); {
+		f := fault{at: p}
+		switch {
 		case p.kind == reply:
 			continue
 		case f.undoes():
@@ -77,7 +78,7 @@ func (o observed) faults() []fault {
 
 // undoes reports whether the purpose of the fault is to make the flow undo completed work, by a rollback or by
 // compensations.
-func (f fault) undoes() bool { return f.at.kind == commit || f.at.kind == step && !f.repeats }
+func (f fault) undoes() bool { return f.at.kind == commit || (f.at.kind == step && !f.repeats) }
 
 // maxForced limits the number of consecutive attempts that a forced rollback affects, in case the flow retries forever.
 const maxForced = 10
@@ -85,12 +86,22 @@ const maxForced = 10
 // appliesAt reports whether the fault applies at point p. A forced rollback also applies to the transaction's retries,
 // up to maxForcedRollbacks.
 func (f fault) hits(p point) bool {
-	later := p.occurrence - f.at.occurrence
-	if f.byPosition {
-		later = p.position - f.at.position
+	if p.kind != f.at.kind {
+		return false
 	}
-	return p.kind == f.at.kind && (f.byPosition || p.name == f.at.name) &&
-		(later == 0 || p.kind == commit && later > 0 && later < maxForced)
+	if !f.byPosition && p.name != f.at.name {
+		return false
+	}
+
+	// distance is 0 at the fault's own point, and counts the matching points after it.
+	distance := p.occurrence - f.at.occurrence
+	if f.byPosition {
+		distance = p.position - f.at.position
+	}
+	if p.kind == commit {
+		return distance >= 0 && distance < maxForced
+	}
+	return distance == 0
 }
 
 func (f fault) String() string {
@@ -156,7 +167,8 @@ type injector struct {
 // arm starts a new run with fault f, and returns the observations of the previous run.
 func (in *injector) arm(f fault) (last observed) {
 	in.update(func(o *observed) {
-		in.fault, last = f, *o
+		in.fault = f
+		last = *o
 		*o = observed{names: map[string]string{}, delivered: map[int64]bool{}}
 	})
 	return last
@@ -188,7 +200,10 @@ func (in *injector) reach(k kind, name string) (f fault, hit bool) {
 	if k != commit && k != reply {
 		in.overtake()
 	}
-	in.seen.compensated = in.seen.compensated || k == step || k == finalStep
+	if k == step || k == finalStep {
+		in.seen.compensated = true
+	}
+
 	p := point{kind: k, name: name}
 	for _, earlier := range in.seen.points {
 		if earlier.kind == k {
@@ -211,7 +226,9 @@ func (in *injector) losesAnswer(branch int64) (lost bool) {
 	in.update(func(o *observed) {
 		lost = in.fault.phaseTwoTwice && !o.delivered[branch]
 		o.delivered[branch] = true
-		o.injected = o.injected || lost && in.fault.at.kind == ""
+		if lost && in.fault.at.kind == "" { // The repetition is the run's only fault.
+			o.injected = true
+		}
 	})
 	return lost
 }
@@ -229,7 +246,8 @@ func (in *injector) plan(k callfault.Kind, name string) callfault.Fault {
 	case callfault.FinalStep:
 		f, hit = in.reach(finalStep, name)
 	case callfault.Compensation:
-		in.update(func(*observed) { f.repeats, hit = true, in.fault.phaseTwoTwice })
+		f.repeats = true
+		in.update(func(*observed) { hit = in.fault.phaseTwoTwice })
 	}
 	switch {
 	case !hit:

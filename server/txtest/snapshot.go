@@ -117,7 +117,9 @@ func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string,
 		return err
 	}
 	for _, about := range tables {
-		name, quoted, key := about[0].String, about[1].String, strings.Split(about[2].String, ",")
+		name := about[0].String
+		quoted := about[1].String
+		key := strings.Split(about[2].String, ",")
 		if ownTable.MatchString(name) || f.ignores(name) {
 			continue
 		}
@@ -127,8 +129,11 @@ func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string,
 		if err != nil {
 			return fmt.Errorf("table %s, which Flow.Ignore can leave out: %w", name, err)
 		}
+
 		t := table{columns: slices.DeleteFunc(slices.Clone(all), ignored)}
-		if !slices.ContainsFunc(key, func(column string) bool { return !slices.Contains(t.columns, column) }) {
+		// The primary key can pair rows only if all of its columns are compared.
+		notCompared := func(column string) bool { return !slices.Contains(t.columns, column) }
+		if !slices.ContainsFunc(key, notCompared) {
 			t.key = key
 		}
 		for _, values := range rows {
@@ -191,7 +196,9 @@ func valueOf(v any) value {
 	case time.Time:
 		return value{v.Format(time.RFC3339Nano), isNow(v) || showsNow(v.Format(time.DateTime))}
 	case int64:
-		return value{fmt.Sprint(v), slices.ContainsFunc([]time.Time{time.Unix(v, 0), time.UnixMilli(v), time.UnixMicro(v), time.Unix(0, v)}, isNow)}
+		// The number may be a Unix time in any of the usual units.
+		times := []time.Time{time.Unix(v, 0), time.UnixMilli(v), time.UnixMicro(v), time.Unix(0, v)}
+		return value{fmt.Sprint(v), slices.ContainsFunc(times, isNow)}
 	}
 	return value{text: fmt.Sprint(v)}
 }

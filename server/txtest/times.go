@@ -22,9 +22,14 @@ func (k *check) checkTimes() error {
 	}
 	ctx, cancel := context.WithTimeout(k.t.Context(), k.Timeout)
 	defer cancel()
-	if found, err := k.hasTriggers(ctx); found || err != nil {
+	hasTriggers, err := k.hasTriggers(ctx)
+	if err != nil {
 		return err
 	}
+	if hasTriggers {
+		return nil
+	}
+
 	work := compare(k.clean.before, k.clean.after, nil)
 	stray := slices.DeleteFunc(slices.Clone(left), func(d difference) bool { return !d.inRowOfOnlyTimes(work) })
 	if len(stray) > 0 {
@@ -38,6 +43,15 @@ func (k *check) checkTimes() error {
 // inRowOfOnlyTimes reports whether cleanChanges, the changes of the clean run, touch the row of d and change only
 // timestamps in that row.
 func (d difference) inRowOfOnlyTimes(work differences) bool {
-	inRow := slices.DeleteFunc(slices.Clone(work), func(w difference) bool { return w.table != d.table || w.row != d.row })
-	return len(inRow) > 0 && !slices.ContainsFunc(inRow, func(w difference) bool { return !w.got.now })
+	touchesRow := false
+	for _, w := range work {
+		if w.table != d.table || w.row != d.row {
+			continue
+		}
+		if !w.got.now {
+			return false
+		}
+		touchesRow = true
+	}
+	return touchesRow
 }

@@ -139,20 +139,36 @@ func (k *check) all() error {
 	// Failed runs are judged immediately. Successful runs must wait until the generated columns are known.
 	var succeeded []*result
 	for _, f := range k.clean.faults() {
-		if f.phaseTwoTwice && f.undoes() && (k.undone == nil || k.undone.fault.at != f.at) {
-			continue // The undo has failed even without repetition.
+		if f.phaseTwoTwice && f.undoes() {
+			undoWorked := k.undone != nil && k.undone.fault.at == f.at
+			if !undoWorked {
+				continue // The undo has failed even without repetition.
+			}
 		}
 		r, err := k.try(f)
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case r == nil:
-		case r.err == nil, r.resumed && len(k.leftovers(r)) > 0:
+		}
+		if r == nil {
+			continue
+		}
+
+		// If a resumed saga has left changes, it is judged as a success although Flow.Run has failed.
+		if r.err == nil || (r.resumed && len(k.leftovers(r)) > 0) {
 			succeeded = append(succeeded, r)
-		case k.report(r, k.leftovers(r)) && (f.undoes() || k.undone == nil || !k.undone.fault.undoes()):
+			continue
+		}
+		if passed := k.report(r, k.leftovers(r)); !passed {
+			continue
+		}
+
+		// For k.undone, prefer a run whose fault is meant to undo completed work.
+		haveForcedUndo := k.undone != nil && k.undone.fault.undoes()
+		if f.undoes() || !haveForcedUndo {
 			k.undone = r
 		}
 	}
+
 	generated, err := k.generatedColumns()
 	if err != nil {
 		return err
@@ -223,8 +239,11 @@ func (k *check) runClean() (err error) {
 // once more and matches by position.
 func (k *check) runWith(f fault) (*result, error) {
 	r, err := k.run(f, true)
-	if err != nil || r.injected || f.at.kind == "" {
+	if err != nil {
 		return r, err
+	}
+	if r.injected || f.at.kind == "" { // The fault has found its point, or needs none.
+		return r, nil
 	}
 	f.byPosition = true
 	return k.run(f, true)
@@ -267,8 +286,11 @@ func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
 		}
 	}
 	s, err := k.snapshot(ctx)
-	if err != nil || k.previous == nil {
+	if err != nil {
 		return s, err
+	}
+	if k.previous == nil {
+		return s, nil
 	}
 	if left := notRestored(k.previous.before, k.previous.after, s); len(left) > 0 {
 		return nil, fmt.Errorf("Flow.Reset does not restore the initial data; reset these, or list them in Flow.Ignore:%v", left)
@@ -282,23 +304,7 @@ func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
 // It must be called after the runs that it helps to judge. A timestamp that is equal in both clean runs was then equal
 // in all runs between them.
 func (k *check) generatedColumns() (columns, error) {
-	undone := k.undone
-	var last *result
-	var err error
-	if undone != nil {
-		undone, err = k.runWith(undone.fault)
-		if err == nil && len(k.leftovers(undone)) == 0 {
-			last, err = k.run(fault{}, false)
-		}
-	}
-	// The flow may remember the rolled-back attempt, and refuse or skip the next one. In that case, run it again after
-	// a reset.
-	if err == nil && (last == nil || last.err != nil || !slices.Equal(k.clean.footprint(), last.footprint())) {
-		last, err = k.run(fault{}, true)
-	}
-	if err == nil {
-		err = last.err
-	}
+	last, err := k.secondCleanRun()
 	if err != nil {
 		return nil, fmt.Errorf("second clean run: %w", err)
 	}
@@ -307,6 +313,36 @@ func (k *check) generatedColumns() (columns, error) {
 		return nil, fmt.Errorf("two clean runs have different results; make the flow repeatable, or use Flow.Ignore:%v", d)
 	}
 	return generated, nil
+}
+
+// secondCleanRun runs the flow without a fault again. It returns an error if the flow fails.
+//
+// If possible, the run follows a rolled-back run without a reset. Sequences have then advanced as they do in a retry,
+// even if Flow.Reset restarts them.
+func (k *check) secondCleanRun() (*result, error) {
+	if k.undone != nil {
+		undone, err := k.runWith(k.undone.fault)
+		if err != nil {
+			return nil, err
+		}
+		if len(k.leftovers(undone)) == 0 {
+			r, err := k.run(fault{}, false)
+			if err != nil {
+				return nil, err
+			}
+			if r.err == nil && slices.Equal(k.clean.footprint(), r.footprint()) {
+				return r, nil
+			}
+			// The flow may remember the rolled-back attempt, and refuse or skip the next one. So run it again after a
+			// reset.
+		}
+	}
+
+	r, err := k.run(fault{}, true)
+	if err != nil {
+		return nil, err
+	}
+	return r, r.err
 }
 
 // leftovers returns the changes that a run has left behind. It ignores modification times, because undoing a change

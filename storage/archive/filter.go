@@ -17,6 +17,7 @@ type Filter []byte
 // With these sizes, about one in a thousand lookups of an absent term is a false positive.
 const (
 	lineBytes    = 64
+	wordsPerLine = 8
 	termsPerLine = 32
 )
 
@@ -25,9 +26,9 @@ func NewFilter(terms []Term) Filter {
 	f := make(Filter, (len(terms)/termsPerLine+1)*lineBytes)
 	for _, t := range terms {
 		line := f.line(t)
-		for word := range 8 {
-			line[word*8+int(t>>3&7)] |= 1 << (t & 7)
-			t >>= 6
+		for word := range wordsPerLine {
+			index, mask := t.bitIn(word)
+			line[index] |= mask
 		}
 	}
 	return f
@@ -39,16 +40,30 @@ func (f Filter) MayHave(t Term) bool {
 		return true
 	}
 	line := f.line(t)
-	for word := range 8 {
-		if line[word*8+int(t>>3&7)]&(1<<(t&7)) == 0 {
+	for word := range wordsPerLine {
+		index, mask := t.bitIn(word)
+		if line[index]&mask == 0 {
 			return false
 		}
-		t >>= 6
 	}
 	return true
+}
+
+// bitIn locates the term's bit in one of the 64-bit words of a line. It returns the index of the byte within the line,
+// and the mask of the bit within that byte.
+//
+// Each word uses six of the term's low 48 bits: three select the byte, and three select the bit.
+func (t Term) bitIn(word int) (index int, mask byte) {
+	bits := t >> (6 * word)
+	return word*8 + int((bits>>3)&7), 1 << (bits & 7)
 }
 
 // offset returns the position of the term's line in a filter, before it is reduced modulo the filter's length.
 func (t Term) offset() int { return int(t>>48) * lineBytes }
 
-func (f Filter) line(t Term) Filter { return f[t.offset()%(len(f)/lineBytes*lineBytes):][:lineBytes] }
+// line returns the line of the filter that holds the term's bits.
+func (f Filter) line(t Term) Filter {
+	size := len(f) / lineBytes * lineBytes // Ignore an incomplete last line.
+	start := t.offset() % size
+	return f[start : start+lineBytes]
+}

@@ -19,12 +19,14 @@ type Table struct {
 
 // Put implements Store.
 func (t *Table) Put(ctx context.Context, b *Block) error {
+	// The statement's end has the placeholders for the filter and the data, and the upsert clause.
 	rest := "$1,$2) ON CONFLICT (id) DO UPDATE SET records=EXCLUDED.records"
 	if t.MySQL {
 		rest = "?,?) ON DUPLICATE KEY UPDATE records=VALUES(records)"
 	}
-	return t.exec(ctx, fmt.Sprintf("INSERT INTO qiao_history (id,first_at,class,bytes,terms,records) VALUES (%d,%d,%d,%d,%s",
-		b.ID, b.First, b.Class, b.Bytes, rest), []byte(b.Filter), b.Data)
+	statement := fmt.Sprintf("INSERT INTO qiao_history (id,first_at,class,bytes,terms,records) VALUES (%d,%d,%d,%d,%s",
+		b.ID, b.First, b.Class, b.Bytes, rest)
+	return t.exec(ctx, statement, []byte(b.Filter), b.Data)
 }
 
 // List implements Store.
@@ -42,7 +44,8 @@ func (t *Table) List(ctx context.Context, r Range) (blocks []Block, err error) {
 			return err
 		}
 		defer rows.Close()
-		for blocks = nil; rows.Next(); {
+		blocks = nil
+		for rows.Next() {
 			var b Block
 			if err := rows.Scan(&b.ID, &b.First, &b.Class, &b.Bytes, (*[]byte)(&b.Filter)); err != nil {
 				return err

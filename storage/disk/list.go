@@ -20,9 +20,13 @@ var systemPrefixes = []string{"._", ".nfs", ".fuse_hidden", ".trash-"}
 // ReadDir is like os.ReadDir, but omits files that the system creates on its own, such as .DS_Store and lost+found.
 func ReadDir(path string) ([]os.DirEntry, error) {
 	entries, err := os.ReadDir(path)
-	return slices.DeleteFunc(entries, func(e os.DirEntry) bool {
-		name := strings.ToLower(e.Name())
-		return slices.Contains(systemFiles, name) ||
-			slices.ContainsFunc(systemPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
-	}), err
+	return slices.DeleteFunc(entries, isSystemFile), err
+}
+
+func isSystemFile(e os.DirEntry) bool {
+	name := strings.ToLower(e.Name())
+	if slices.Contains(systemFiles, name) {
+		return true
+	}
+	return slices.ContainsFunc(systemPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }

@@ -28,11 +28,14 @@ func (p *pacedFile) Write(b []byte) (n int, err error) {
 		written, err := p.file.Write(piece)
 		n += written
 		p.unwritten += written
-		if err == nil && p.unwritten >= MaxUnwritten {
-			p.unwritten, err = 0, WriteOut(p.file)
-		}
 		if err != nil {
 			return n, err
+		}
+		if p.unwritten >= MaxUnwritten {
+			p.unwritten = 0
+			if err := WriteOut(p.file); err != nil {
+				return n, err
+			}
 		}
 		b = b[len(piece):]
 	}

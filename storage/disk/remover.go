@@ -107,7 +107,10 @@ func (r *Remover) shrink(path string) (err error) {
 	if err != nil {
 		return err
 	}
-	for size := info.Size() - removeStep; size > 0 && r.pause(); size -= removeStep {
+	for size := info.Size() - removeStep; size > 0; size -= removeStep {
+		if !r.pause() {
+			break
+		}
 		if err := errors.Join(file.Truncate(size), r.sync(file)); err != nil {
 			return err
 		}

@@ -18,13 +18,13 @@ func Replace(path string, content []byte) error {
 	}
 	_, err = file.Write(content)
 	err = errors.Join(err, file.Sync(), file.Close())
-	if err == nil {
-		err = os.Rename(temporary, path)
-	}
-	if err == nil {
-		err = SyncNames(filepath.Dir(path))
-	}
 	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	if err := os.Rename(temporary, path); err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	if err := SyncNames(filepath.Dir(path)); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil
@@ -42,12 +42,22 @@ func Overwrite(path string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	info, err := file.Stat()
-	if size := int64(len(content)); err == nil && max(info.Size(), size) > sectorBytes {
-		err = fmt.Errorf("write %s in its place: it may have %d bytes", path, sectorBytes)
-	} else if err == nil {
-		content = append(bytes.Clone(content), bytes.Repeat([]byte("\n"), int(max(0, info.Size()-size)))...)
-		_, err = file.WriteAt(content, 0)
-	}
+	err = writePadded(file, path, content)
 	return errors.Join(err, file.Sync(), file.Close())
+}
+
+// writePadded writes content at the start of file, and pads it with newlines to the file's old length. It fails if
+// the old or the new content is longer than a sector.
+func writePadded(file *os.File, path string, content []byte) error {
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	size := int64(len(content))
+	if max(info.Size(), size) > sectorBytes {
+		return fmt.Errorf("write %s in its place: it may have %d bytes", path, sectorBytes)
+	}
+	padding := bytes.Repeat([]byte("\n"), int(max(0, info.Size()-size)))
+	_, err = file.WriteAt(append(bytes.Clone(content), padding...), 0)
+	return err
 }

@@ -40,7 +40,8 @@ func (r *Reserve) Low() bool {
 	next := r.nextAsk.Load()
 	// The next check is more than a second away only if the clock was set back, perhaps by hours. Check immediately in
 	// that case.
-	if (now >= next || next-now > int64(time.Second)) && r.nextAsk.CompareAndSwap(next, now+int64(time.Second)) {
+	isDue := now >= next || next-now > int64(time.Second)
+	if isDue && r.nextAsk.CompareAndSwap(next, now+int64(time.Second)) {
 		// Ignore an error. If the disk is failing, the next write will report it.
 		if free, err := FreeBytes(r.dir); err == nil {
 			r.set(free)

@@ -26,9 +26,9 @@ func TryLock(file *os.File) error { return lockAs(file, windows.LOCKFILE_EXCLUSI
 // exclusively.
 func TryLockShared(file *os.File) error { return lockAs(file, 0) }
 
-func lockAs(file *os.File, how uint32) error {
+func lockAs(file *os.File, lockMode uint32) error {
 	at := lockedByte
-	err := windows.LockFileEx(windows.Handle(file.Fd()), how|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, &at)
+	err := windows.LockFileEx(windows.Handle(file.Fd()), lockMode|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, &at)
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) {
 		return ErrLocked
 	}

@@ -7,7 +7,8 @@ import "os"
 func writeZeros(file *os.File, size int64) error {
 	piece := make([]byte, 1<<20)
 	for at := int64(0); at < size; at += int64(len(piece)) {
-		if _, err := file.WriteAt(piece[:min(size-at, int64(len(piece)))], at); err != nil {
+		n := min(size-at, int64(len(piece)))
+		if _, err := file.WriteAt(piece[:n], at); err != nil {
 			return err
 		}
 	}

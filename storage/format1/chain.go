@@ -47,13 +47,16 @@ func sealOf(e *Entry) (seal, error) {
 		return seal{}, fmt.Errorf("%w: log entry %d carries no checksum", ErrDamaged, e.Index)
 	}
 	s := seal{before: binary.LittleEndian.Uint32(e.extensions), own: binary.LittleEndian.Uint32(e.extensions[4:])}
-	var head [21]byte
+
+	// The checksum covers the previous checksum, the index, the term and the kind, followed by the data.
+	var head [4 + 8 + 8 + 1]byte
 	binary.LittleEndian.PutUint32(head[:], s.before)
 	binary.LittleEndian.PutUint64(head[4:], e.Index)
 	binary.LittleEndian.PutUint64(head[12:], e.Term)
 	head[20] = byte(e.Kind)
-	if has := crc32.Update(crc32.Checksum(head[:], castagnoli), castagnoli, e.Data); has != s.own {
-		return seal{}, fmt.Errorf("%w: the checksum of log entry %d is %08x, its content has %08x", ErrDamaged, e.Index, s.own, has)
+	computed := crc32.Update(crc32.Checksum(head[:], castagnoli), castagnoli, e.Data)
+	if computed != s.own {
+		return seal{}, fmt.Errorf("%w: the checksum of log entry %d is %08x, its content has %08x", ErrDamaged, e.Index, s.own, computed)
 	}
 	return s, nil
 }
@@ -88,7 +91,9 @@ func (c *chain) next(index uint64, s seal) error {
 	} else if index != c.end.index+1 {
 		return fmt.Errorf("%w: log entry %d is missing", ErrDamaged, c.end.index+1)
 	}
-	if (index > c.first || c.first == 1) && s.before != c.end.checksum {
+	// The previous checksum is unknown for the first entry of a truncated log. For entry 1, it is zero.
+	knowsPrevious := index > c.first || c.first == 1
+	if knowsPrevious && s.before != c.end.checksum {
 		return fmt.Errorf("%w: log entry %d does not follow the one before it (checksum %08x, want %08x)", ErrDamaged, index, c.end.checksum, s.before)
 	}
 	if index == c.held.index && s.own != c.held.checksum {
@@ -100,8 +105,9 @@ func (c *chain) next(index uint64, s seal) error {
 
 // check verifies that there is no gap between the snapshot and the log. It is called after the last entry.
 func (c *chain) check() error {
-	begins := c.first == 0 && c.installed == c.snapshotIndex // the log is empty, and restarts after an installed snapshot
-	if c.end.index < c.snapshotIndex && !begins {
+	// An empty log is valid if it restarts after an installed snapshot.
+	restartsAfterSnapshot := c.first == 0 && c.installed == c.snapshotIndex
+	if c.end.index < c.snapshotIndex && !restartsAfterSnapshot {
 		return fmt.Errorf("%w: the log ends at entry %d, below the snapshot's %d", ErrDamaged, c.end.index, c.snapshotIndex)
 	}
 	if c.first > c.snapshotIndex+1 {

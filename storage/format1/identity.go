@@ -58,15 +58,16 @@ func readIdentity(dir string) (Identity, error) {
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // an unknown field means that a field's name is damaged
-	err = decoder.Decode(&record)
-	if _, end := decoder.Token(); err == nil && end != io.EOF {
-		err = errors.New("something follows the identity")
-	}
-	if err != nil {
+	if err := decoder.Decode(&record); err != nil {
 		return Identity{}, fmt.Errorf("%w: %s: %w", ErrDamaged, identityFile, err)
 	}
+	if _, err := decoder.Token(); err != io.EOF {
+		return Identity{}, fmt.Errorf("%w: %s: %w", ErrDamaged, identityFile, errors.New("something follows the identity"))
+	}
+
 	id := record.Identity
-	if id.NodeID == "" || id.WorkerID < 0 || id.WorkerID > 1023 || id.Epoch == 0 {
+	validWorker := id.WorkerID >= 0 && id.WorkerID <= 1023
+	if id.NodeID == "" || !validWorker || id.Epoch == 0 {
 		return Identity{}, fmt.Errorf("%w: %s is incomplete: want nodeId, workerId from 0 to 1023, epoch", ErrDamaged, identityFile)
 	}
 	if want := id.checksum(); record.Checksum != "" && record.Checksum != want {

@@ -22,13 +22,13 @@ func membersOf(servers []server) []Member {
 func parseMembers(e *Entry) ([]Member, error) {
 	in := msgpackReader{data: e.Data}
 	var servers []server
-	for range in.size(0x80) {
+	for range in.size(msgpackFixMap) {
 		if in.text() != "Servers" {
 			in.bad = true
 		}
-		for range in.size(0x90) {
+		for range in.size(msgpackFixArray) {
 			var s server
-			for range in.size(0x80) {
+			for range in.size(msgpackFixMap) {
 				switch in.text() {
 				case "ID":
 					s.ID = in.text()
@@ -40,7 +40,9 @@ func parseMembers(e *Entry) ([]Member, error) {
 					in.bad = true
 				}
 			}
-			in.bad = in.bad || s.ID == "" || s.Suffrage != 0
+			if s.ID == "" || s.Suffrage != 0 { // Every member must have a name and a vote.
+				in.bad = true
+			}
 			servers = append(servers, s)
 		}
 	}
@@ -50,6 +52,16 @@ func parseMembers(e *Entry) ([]Member, error) {
 	return membersOf(servers), nil
 }
 
+// These are the type bytes of MessagePack that the members entry uses. The "fix" types hold the length in their low
+// bits.
+const (
+	msgpackFixMap   = 0x80
+	msgpackFixArray = 0x90
+	msgpackFixStr   = 0xa0
+	msgpackStr8     = 0xd9
+	msgpackStr16    = 0xda
+)
+
 // msgpackReader decodes the subset of MessagePack that the members entry uses: arrays and maps of up to 15 elements,
 // strings, and numbers below 128. Any other input sets malformed, and all later reads return empty values.
 type msgpackReader struct {
@@ -57,8 +69,12 @@ type msgpackReader struct {
 	bad  bool
 }
 
+// next consumes n bytes. On malformed input it returns up to four zero bytes, so that callers can decode a number from
+// the result without a check.
 func (p *msgpackReader) next(n int) []byte {
-	p.bad = p.bad || n > len(p.data)
+	if n > len(p.data) {
+		p.bad = true
+	}
 	if p.bad {
 		p.data = nil
 		return make([]byte, min(n, 4))
@@ -72,7 +88,9 @@ func (p *msgpackReader) next(n int) []byte {
 // number of elements.
 func (p *msgpackReader) size(kind byte) int {
 	head := p.next(1)[0]
-	p.bad = p.bad || head&0xf0 != kind
+	if head&0xf0 != kind {
+		p.bad = true
+	}
 	if p.bad {
 		return 0
 	}
@@ -81,12 +99,13 @@ func (p *msgpackReader) size(kind byte) int {
 
 func (p *msgpackReader) text() string {
 	n := 0
-	switch head := p.next(1)[0]; {
-	case head&0xe0 == 0xa0:
+	head := p.next(1)[0]
+	switch {
+	case head&0xe0 == msgpackFixStr:
 		n = int(head & 0x1f)
-	case head == 0xd9:
+	case head == msgpackStr8:
 		n = int(p.next(1)[0])
-	case head == 0xda:
+	case head == msgpackStr16:
 		n = int(binary.BigEndian.Uint16(p.next(2)))
 	default:
 		p.bad = true

@@ -52,8 +52,9 @@ func readMetadata(dir string) (m metadata, err error) {
 		return m, fmt.Errorf("read the log's metadata: %w", err)
 	}
 	first, content, _ := bytes.Cut(text, []byte("\n"))
-	if has := fmt.Sprintf("%08x", crc32.Checksum(content, castagnoli)); string(first) != has {
-		return m, fmt.Errorf("%w: the metadata of the log, %s, has checksum %s, its first line says %.20q", ErrDamaged, path, has, first)
+	computed := fmt.Sprintf("%08x", crc32.Checksum(content, castagnoli))
+	if string(first) != computed {
+		return m, fmt.Errorf("%w: the metadata of the log, %s, has checksum %s, its first line says %.20q", ErrDamaged, path, computed, first)
 	}
 	if err := json.Unmarshal(content, &m); err != nil {
 		return m, fmt.Errorf("%w: the metadata of the log, %s: %w", ErrDamaged, path, err)
@@ -75,13 +76,7 @@ func (m *metadata) checkSegments(dir string) error {
 	newest := uint64(0)
 	all := m.Log.Segments
 	for i, info := range all {
-		isTail := i == len(all)-1
-		switch {
-		case info.SealTime.IsZero() != isTail, info.Codec != 1, info.SizeLimit == 0,
-			info.BaseIndex == 0 || info.MinIndex < info.BaseIndex,
-			i > 0 && (info.BaseIndex != all[i-1].MaxIndex+1 || info.ID <= newest),
-			!isTail && info.MaxIndex < info.MinIndex,
-			isTail && m.Log.NextSegmentID != info.ID+1:
+		if !m.isValidSegment(i) {
 			return fmt.Errorf("%w: the log's metadata describes segment %s wrongly: %+v", ErrDamaged, info.fileName(), info)
 		}
 		newest = info.ID
@@ -102,4 +97,30 @@ func (m *metadata) checkSegments(dir string) error {
 		}
 	}
 	return nil
+}
+
+// isValidSegment reports whether the description of segment i is consistent in itself, and with its place in the
+// list.
+func (m *metadata) isValidSegment(i int) bool {
+	segments := m.Log.Segments
+	info := segments[i]
+	if info.Codec != 1 || info.SizeLimit == 0 {
+		return false
+	}
+	if info.BaseIndex == 0 || info.MinIndex < info.BaseIndex {
+		return false
+	}
+	if i > 0 {
+		previous := segments[i-1]
+		if info.BaseIndex != previous.MaxIndex+1 || info.ID <= previous.ID {
+			return false
+		}
+	}
+
+	// Every segment is full, except the last.
+	isFull := !info.SealTime.IsZero()
+	if i == len(segments)-1 {
+		return !isFull && m.Log.NextSegmentID == info.ID+1
+	}
+	return isFull && info.MaxIndex >= info.MinIndex
 }

@@ -56,12 +56,11 @@ const Unknown = "?"
 // corrupt, the error wraps ErrDamaged and gives the location.
 func Open(dir string, progress func(done, total int64)) (*Node, error) {
 	n := &Node{dir: dir}
-	err := n.read.begin(dir, progress)
-	if err == nil {
-		err = n.read.identityErr
-	}
-	if err != nil {
+	if err := n.read.begin(dir, progress); err != nil {
 		return nil, err
+	}
+	if n.read.identityErr != nil {
+		return nil, n.read.identityErr
 	}
 	n.Identity = n.read.identity
 	if err := n.scanSnapshot(); err != nil {
@@ -87,7 +86,8 @@ func (n *Node) scanSnapshot() error {
 	n.Snapshot = Place{file.meta.Index, file.meta.Term}
 	n.SnapshotBytes = file.meta.Size
 	n.SnapshotAt = time.UnixMilli(n.read.snapshots[0].millis)
-	n.Last, n.Members = n.Snapshot, membersOf(file.meta.Configuration.Servers)
+	n.Last = n.Snapshot
+	n.Members = membersOf(file.meta.Configuration.Servers)
 	return file.check()
 }
 
@@ -123,7 +123,10 @@ func (n *Node) finish() error {
 	if n.Last.Index > 0 && len(n.Members) == 0 {
 		return fmt.Errorf("%w: the log does not begin with its members", ErrDamaged)
 	}
-	if voted := string(meta.Stable["LastVoteCand"]); voted != "" && meta.number("LastVoteTerm") == n.Term {
+
+	// A vote from an earlier term no longer counts.
+	voted := string(meta.Stable["LastVoteCand"])
+	if voted != "" && meta.number("LastVoteTerm") == n.Term {
 		n.VotedFor = Unknown
 		for _, m := range n.Members {
 			if m.Address == voted || m.Name == voted {
@@ -164,8 +167,7 @@ func (s *state) Close() error { return s.file.Close() }
 
 // EntriesAfter calls visit for each log entry after index, in order. The entry is valid only until visit returns.
 func (n *Node) EntriesAfter(index uint64, visit func(*Entry) error) error {
-	again := n.read.again()
-	return again.log(func(e *Entry) error {
+	return n.read.again().log(func(e *Entry) error {
 		if e.Index <= index {
 			return nil
 		}
@@ -219,7 +221,10 @@ func (r *readPass) begin(dir string, progress func(done, total int64)) (err erro
 
 // again returns a new pass over the same directory, without progress reports. It reuses the metadata that r has loaded.
 func (r *readPass) again() *readPass {
-	return &readPass{dir: r.dir, identity: r.identity, snapshots: r.snapshots, meta: r.meta, chain: chain{snapshotIndex: r.chain.snapshotIndex, held: r.chain.held}}
+	return &readPass{
+		dir: r.dir, identity: r.identity, snapshots: r.snapshots, meta: r.meta,
+		chain: chain{snapshotIndex: r.chain.snapshotIndex, held: r.chain.held},
+	}
 }
 
 // at reports progress, given the offset in the file that is being read.
@@ -251,28 +256,34 @@ func (r *readPass) openSnapshot() (*snapshotFile, error) {
 // leader's snapshot and crashed before it deleted its old entries.
 func (r *readPass) log(visit func(*Entry) error) error {
 	r.chain.installed = r.meta.number("qiao-installed")
-	if r.chain.installed != 0 && r.chain.installed == r.chain.snapshotIndex &&
-		len(r.meta.Log.Segments) > 0 && r.meta.Log.Segments[0].MinIndex <= r.chain.snapshotIndex {
+	segments := r.meta.Log.Segments
+	snapshotIsInstalled := r.chain.installed != 0 && r.chain.installed == r.chain.snapshotIndex
+	hasOldEntries := len(segments) > 0 && segments[0].MinIndex <= r.chain.snapshotIndex
+	if snapshotIsInstalled && hasOldEntries {
 		return nil
 	}
+
 	if len(r.snapshots) > 0 {
 		r.done = r.snapshotBytes()
 	}
-	var file *segmentFile
-	s := &scan{dir: filepath.Join(r.dir, LogDir), chain: &r.chain, visit: func(f *segmentFile, offset int64, e *Entry) error {
-		if file != nil && file != f {
-			r.done += file.size
+	var current *segmentFile
+	visitWithProgress := func(f *segmentFile, offset int64, e *Entry) error {
+		if current != nil && current != f {
+			r.done += current.size
 		}
-		file = f
+		current = f
 		r.at(offset)
 		return visit(e)
-	}}
-	err := s.read(&r.meta)
-	if err == nil {
-		r.torn, r.done = s.torn, r.total
-		r.at(0)
 	}
-	return err
+	s := &scan{dir: filepath.Join(r.dir, LogDir), chain: &r.chain, visit: visitWithProgress}
+	if err := s.read(&r.meta); err != nil {
+		return err
+	}
+
+	r.torn = s.torn
+	r.done = r.total
+	r.at(0)
+	return nil
 }
 
 func (r *readPass) snapshotBytes() int64 {

@@ -91,7 +91,8 @@ func (f *Found) snapshot(r *readPass) error {
 		return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, file.name, headErr)
 	}
 	r.chain.held = held
-	f.Last, f.LastAt = file.meta.Index, time.UnixMilli(r.snapshots[0].millis)
+	f.Last = file.meta.Index
+	f.LastAt = time.UnixMilli(r.snapshots[0].millis)
 	return nil
 }
 
@@ -110,7 +111,7 @@ func (f *Found) apply(e *Entry) error {
 	if e.Kind != Command {
 		return nil
 	}
-	if len(e.Data) == 0 || e.Data[0] != anyTerm && e.Data[0] != oneTerm {
+	if len(e.Data) == 0 || (e.Data[0] != anyTerm && e.Data[0] != oneTerm) {
 		return fmt.Errorf("%w: want version %d or %d", errBadEntry, anyTerm, oneTerm)
 	}
 	data := e.Data[1:]
@@ -173,10 +174,12 @@ func (f *Found) findLastEntry(file *segmentFile) {
 		if found.kind != frameEntry {
 			continue
 		}
-		if entry := findEntry(at, found.payload); entry.bad == nil && entry.index > max(f.Last, f.LostTo) {
+		entry := findEntry(at, found.payload)
+		if entry.bad == nil && entry.index > max(f.Last, f.LostTo) {
 			e, _ := parseEntry(found.payload)
-			f.LostTo, f.LostAt = entry.index, timeOf(&e)
-			at += int64(len(found.encoded)) - frameHeaderBytes
+			f.LostTo = entry.index
+			f.LostAt = timeOf(&e)
+			at += int64(len(found.encoded)) - frameHeaderBytes // Skip the rest of the frame.
 		}
 	}
 }

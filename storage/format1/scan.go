@@ -80,15 +80,24 @@ func (s *scan) tail(info segmentInfo) error {
 	}
 	next := info.BaseIndex + uint64(len(s.offsets))
 	written, err := f.lastWritten(end)
-	if err != nil || written == end {
+	if err != nil {
 		return err
 	}
+	if written == end {
+		return nil
+	}
+
+	// Data follows the last complete append. It is a torn write, unless a later append proves that it was once
+	// complete.
 	s.torn = written - end
 	later, err := f.laterAppend(end, written, next-1)
-	if err == nil && later != 0 {
-		err = f.damaged(end, next, fmt.Sprintf("the data appended here is damaged, though a later append follows at offset %d", later))
+	if err != nil {
+		return err
 	}
-	return err
+	if later != 0 {
+		return f.damaged(end, next, fmt.Sprintf("the data appended here is damaged, though a later append follows at offset %d", later))
+	}
+	return nil
 }
 
 // batches verifies the entries of all complete appends in a segment. It returns the offset after the last complete
@@ -113,7 +122,8 @@ func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
 				return 0, 0, err
 			}
 		}
-		end, indexAt = f.batch.end, f.batch.indexAt
+		end = f.batch.end
+		indexAt = f.batch.indexAt
 	}
 	if indexAt != 0 && !s.isIndex(f.batch.index) {
 		return 0, 0, f.damaged(indexAt, f.info.BaseIndex, "the index does not say where the entries are")
@@ -126,21 +136,34 @@ func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
 func (s *scan) entry(f *segmentFile, found foundEntry) error {
 	index := f.info.BaseIndex + uint64(len(s.offsets))
 	s.offsets = append(s.offsets, uint32(found.offset))
-	isCut := index < f.info.MinIndex || (f.info.MaxIndex != 0 && index > f.info.MaxIndex)
-	err := found.bad
-	if err == nil && found.index != index {
-		err = fmt.Errorf("%w: log entry %d was found where entry %d was expected", ErrDamaged, found.index, index)
-	}
-	if err == nil && !isCut {
-		err = s.chain.next(index, found.seal)
-	}
-	if err == nil && !isCut && s.visit != nil {
-		err = s.show(f, found.offset)
-	}
-	if err != nil {
+	if err := s.verifyAndVisit(f, found, index); err != nil {
 		return fmt.Errorf("segment %s, offset %d, log entry %d: %w", f.name, found.offset, index, err)
 	}
 	return nil
+}
+
+// verifyAndVisit verifies that an entry is intact and has the expected index. It then checks the entry's place in the
+// chain, and passes it to s.visit. These two steps are skipped for entries that raft-wal has truncated from the log but
+// that are still in the file.
+func (s *scan) verifyAndVisit(f *segmentFile, found foundEntry, index uint64) error {
+	if found.bad != nil {
+		return found.bad
+	}
+	if found.index != index {
+		return fmt.Errorf("%w: log entry %d was found where entry %d was expected", ErrDamaged, found.index, index)
+	}
+
+	isTruncated := index < f.info.MinIndex || (f.info.MaxIndex != 0 && index > f.info.MaxIndex)
+	if isTruncated {
+		return nil
+	}
+	if err := s.chain.next(index, found.seal); err != nil {
+		return err
+	}
+	if s.visit == nil {
+		return nil
+	}
+	return s.show(f, found.offset)
 }
 
 // show reads the entry at offset again, and passes it to s.visit.

@@ -93,10 +93,16 @@ type frame struct {
 // frame reads the frame at offset. The result's kind is frameInvalid if there is no valid frame.
 func (f *segmentFile) frame(offset int64) (frame, error) {
 	head, err := f.read(offset, frameHeaderBytes)
-	if head == nil || head[1]|head[2]|head[3] != 0 {
+	if head == nil {
 		return frame{}, err
 	}
-	kind, number := head[0], binary.LittleEndian.Uint32(head[4:])
+	// The header consists of the kind, three zero bytes, and a number: the checksum in a commit frame, and otherwise
+	// the length of the payload.
+	if head[1] != 0 || head[2] != 0 || head[3] != 0 {
+		return frame{}, nil
+	}
+	kind := head[0]
+	number := binary.LittleEndian.Uint32(head[4:])
 	switch kind {
 	case frameCommit:
 		return frame{kind: kind, checksum: number, encoded: head}, nil
@@ -155,7 +161,8 @@ func (f *segmentFile) readBatch(offset int64) (bool, error) {
 		case frameEntry:
 			b.entries = append(b.entries, findEntry(offset, found.payload))
 		case frameIndex:
-			b.indexAt, b.index = offset+frameHeaderBytes, bytes.Clone(found.payload)
+			b.indexAt = offset + frameHeaderBytes
+			b.index = bytes.Clone(found.payload)
 		case frameCommit:
 			b.end = offset + frameHeaderBytes
 			return found.checksum == checksum, nil
@@ -196,7 +203,9 @@ func parseEntry(payload []byte) (e Entry, ok bool) {
 		if n <= 0 || size > uint64(len(payload)-n) {
 			return e, false
 		}
-		*field, payload = payload[n:n+int(size)], payload[n+int(size):]
+		end := n + int(size)
+		*field = payload[n:end]
+		payload = payload[end:]
 	}
 	e.appended = payload
 	return e, true
@@ -208,9 +217,11 @@ func (f *segmentFile) checkHeader() error {
 	if err != nil {
 		return err
 	}
-	if binary.LittleEndian.Uint64(header) != segmentMagic || binary.LittleEndian.Uint64(header[8:]) != f.info.BaseIndex ||
-		binary.LittleEndian.Uint64(header[16:]) != f.info.ID || binary.LittleEndian.Uint64(header[24:]) != f.info.Codec {
-		return f.damaged(0, f.info.BaseIndex, "the header is that of another segment")
+	// The header consists of these four numbers, of eight bytes each.
+	for i, want := range [...]uint64{segmentMagic, f.info.BaseIndex, f.info.ID, f.info.Codec} {
+		if binary.LittleEndian.Uint64(header[8*i:]) != want {
+			return f.damaged(0, f.info.BaseIndex, "the header is that of another segment")
+		}
 	}
 	return nil
 }

@@ -73,9 +73,14 @@ type server struct {
 // describes reports whether meta.json is consistent with the snapshot's name, and lists nodeID as a voter. An empty
 // nodeID matches any node. This check is needed because the file has no checksum.
 func (m *snapshotMeta) describes(s snapshotName, nodeID string) bool {
-	votes := func(s server) bool { return (nodeID == "" || s.ID == nodeID) && s.Suffrage == 0 }
-	return m.ID == s.name && m.Term == s.term && m.Index == s.index &&
-		m.ConfigurationIndex > 0 && m.ConfigurationIndex <= m.Index && slices.ContainsFunc(m.Configuration.Servers, votes)
+	if m.ID != s.name || m.Term != s.term || m.Index != s.index {
+		return false
+	}
+	if m.ConfigurationIndex == 0 || m.ConfigurationIndex > m.Index {
+		return false
+	}
+	isNodeAsVoter := func(s server) bool { return (nodeID == "" || s.ID == nodeID) && s.Suffrage == 0 }
+	return slices.ContainsFunc(m.Configuration.Servers, isNodeAsVoter)
 }
 
 // snapshotFile reads the content of a snapshot, and computes its checksum on the way.
@@ -92,13 +97,20 @@ type snapshotFile struct {
 // openSnapshot opens snapshot s, and verifies that it belongs to the node nodeID. An empty nodeID matches any node.
 func openSnapshot(dir string, s snapshotName, nodeID string) (*snapshotFile, error) {
 	f := &snapshotFile{name: s.name, sum: crc64.New(crc64.MakeTable(crc64.ECMA))}
+	badMeta := func(cause error) error {
+		return errors.Join(fmt.Errorf("%w: meta.json of snapshot %s cannot be read or describes another", ErrDamaged, s.name), cause)
+	}
 	text, err := bounded.Text.ReadFile(filepath.Join(dir, s.name, "meta.json"))
-	if err == nil {
-		err = json.Unmarshal(text, &f.meta)
+	if err != nil {
+		return nil, badMeta(err)
 	}
-	if err != nil || !f.meta.describes(s, nodeID) {
-		return nil, errors.Join(fmt.Errorf("%w: meta.json of snapshot %s cannot be read or describes another", ErrDamaged, s.name), err)
+	if err := json.Unmarshal(text, &f.meta); err != nil {
+		return nil, badMeta(err)
 	}
+	if !f.meta.describes(s, nodeID) {
+		return nil, badMeta(nil)
+	}
+
 	f.File, err = os.Open(filepath.Join(dir, s.name, stateName))
 	if err != nil {
 		return nil, fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, s.name, err)
@@ -135,7 +147,7 @@ const snapshotMagic = "qiao snapshot 1\n"
 
 // readSnapshotHead reads the header that precedes the state in a snapshot, and returns the snapshot's mark.
 func readSnapshotHead(in io.Reader) (mark, error) {
-	var head [len(snapshotMagic) + 12]byte
+	var head [len(snapshotMagic) + 8 + 4]byte // the magic text, the index and the checksum
 	if _, err := io.ReadFull(in, head[:]); err != nil {
 		return mark{}, fmt.Errorf("read the head of a snapshot: %w", err)
 	}

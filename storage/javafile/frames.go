@@ -52,12 +52,16 @@ func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*r
 		if !errors.Is(err, ErrDamaged) {
 			return f.unreadable(at, err)
 		}
-		next, unreadable := resume(in, at+1, size)
-		if unreadable != nil {
-			return f.unreadable(at, unreadable)
+
+		// The record is invalid. The position of the next valid record shows whether the cause is an interrupted write
+		// or corruption.
+		next, readErr := resume(in, at+1, size)
+		if readErr != nil {
+			return f.unreadable(at, readErr)
 		}
 		err = fmt.Errorf("%s, offset %d: %w", f.Name, at, err)
-		whole := 0 < n && n <= size-at-lengthBytes
+		isLast := next == size
+		fitsInFile := 0 < n && n <= size-at-lengthBytes
 		end := at + lengthBytes + n
 		switch {
 		case isRecord(in, at+lengthBytes, next):
@@ -65,10 +69,11 @@ func (f *File) frames(in io.ReaderAt, size int64, skipDamaged bool, each func(*r
 			if !skipDamaged {
 				return err
 			}
-		case next == size && !whole && isTorn(in, at, n, size):
-			f.TornAt, f.TornBytes = at, size-at
+		case isLast && !fitsInFile && isTorn(in, at, n, size):
+			f.TornAt = at
+			f.TornBytes = size - at
 			return nil
-		case next == size && !whole:
+		case isLast && !fitsInFile:
 			return fmt.Errorf("%w; no record was found after it", err)
 		case next < end && n <= maxRecord:
 			// The next record begins inside this record. Java was killed during the write, and appended to the file
@@ -109,9 +114,14 @@ func frame(r io.Reader, left int64, body *[]byte) (rec *record, n int64, err err
 // be either the beginning of a record with the stated length bodyLen, or all zeros, as a machine crash can leave them.
 func isTorn(in io.ReaderAt, at, n, size int64) bool {
 	left := size - at
-	if left < lengthBytes || 0 < n && n <= maxRecord && left <= maxTorn {
+	if left < lengthBytes {
 		return true
 	}
+	plausibleLength := 0 < n && n <= maxRecord
+	if plausibleLength && left <= maxTorn {
+		return true
+	}
+
 	rest := bufio.NewReader(io.NewSectionReader(in, at, left))
 	for ; left > 0; left-- {
 		if b, err := rest.ReadByte(); err != nil || b != 0 {
@@ -127,10 +137,10 @@ func isRecord(in io.ReaderAt, from, to int64) bool {
 		return false
 	}
 	body := make([]byte, to-from)
-	_, err := in.ReadAt(body, from)
-	if err == nil {
-		_, err = decode(body)
+	if _, err := in.ReadAt(body, from); err != nil {
+		return false
 	}
+	_, err := decode(body)
 	return err == nil
 }
 
@@ -143,7 +153,8 @@ func resume(in io.ReaderAt, at, size int64) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if n := int64(binary.BigEndian.Uint32(found)); 0 < n && n <= min(maxTorn, size-at-lengthBytes) {
+		n := int64(binary.BigEndian.Uint32(found))
+		if 0 < n && n <= min(maxTorn, size-at-lengthBytes) {
 			found, err = r.Peek(int(lengthBytes + n))
 			if err != nil {
 				return 0, err

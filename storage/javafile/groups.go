@@ -53,9 +53,13 @@ func groupsFile(dir string) (string, error) {
 // server gives itself a new unit name at each start.
 func readGroups(path string) ([]string, error) {
 	text, err := bounded.Text.ReadFile(path)
-	if err != nil || len(text) == 0 {
+	if err != nil {
 		return nil, err
 	}
+	if len(text) == 0 {
+		return nil, nil
+	}
+
 	damaged := func(why any) error {
 		return fmt.Errorf("%w: %s: %v; correct the file, or move it away and set the transaction groups again", ErrDamaged, path, why)
 	}

@@ -44,7 +44,9 @@ func (p *replay) resolveOpen(lastWrite int64, parkDoubtful bool, report *Report)
 		}
 		// In a version that records every decision, a removed branch is no sign of a decision. An operator has deleted
 		// it in Java's console.
-		s.decided = s.decided || s.reduced && !p.tellsAll
+		if s.reduced && !p.tellsAll {
+			s.decided = true
+		}
 		switch {
 		case s.decided && len(s.branches) == 0:
 			p.end(x) // With no branches left, the decision does not matter.

@@ -121,10 +121,10 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 	}
 	report.Growing = !slices.Equal(before, after)
 	store, err := p.store(ctx, o.Now)
-	if err == nil {
-		err = o.keepGroups(ctx, store, groups)
+	if err != nil {
+		return store, report, err
 	}
-	return store, report, err
+	return store, report, o.keepGroups(ctx, store, groups)
 }
 
 // groups reads the transaction groups from file, and notes the result in r. If file is "", it uses the file that
@@ -132,8 +132,11 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 func (r *Report) groups(dir, file string) (names []string, err error) {
 	if file == "" {
 		file, err = groupsFile(dir)
-		if err != nil || file == "" {
+		if err != nil {
 			return nil, err
+		}
+		if file == "" {
+			return nil, nil
 		}
 	}
 	names, err = readGroups(file)
@@ -208,7 +211,8 @@ func readFile(path string, skipDamaged bool, each func(*record)) (File, error) {
 	if err != nil {
 		return f, err
 	}
-	return f, f.frames(in, info.Size(), skipDamaged, each)
+	err = f.frames(in, info.Size(), skipDamaged, each)
+	return f, err
 }
 
 // store returns a memory.Store with the unfinished transactions. It also records the latest id in the files, so that no
@@ -225,8 +229,11 @@ func (p *replay) store(ctx context.Context, now int64) (*memory.Store, error) {
 		}
 	}
 	last, err := store.LastID(ctx)
-	if err != nil || p.lastID == 0 || storage.LaterID(last, p.lastID) == last {
+	if err != nil {
 		return store, err
+	}
+	if p.lastID == 0 || storage.LaterID(last, p.lastID) == last {
+		return store, nil // The store already accounts for the latest id.
 	}
 	return store, store.Apply(ctx, storage.Used(p.lastID))
 }

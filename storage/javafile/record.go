@@ -67,10 +67,15 @@ func decode(body []byte) (*record, error) {
 	default:
 		return nil, fmt.Errorf("%w: Seata has no operation %d", ErrDamaged, body[len(body)-1])
 	}
-	if d.err == nil && (r.id <= 0 || r.xid == "" || r.operation >= addBranch && r.branch.id <= 0) {
-		d.fail("it names no transaction or no branch")
+	if d.err != nil {
+		return r, d.err
 	}
-	if d.err == nil && len(d.data) > 0 {
+
+	lacksTransaction := r.id <= 0 || r.xid == ""
+	lacksBranch := r.operation >= addBranch && r.branch.id <= 0
+	if lacksTransaction || lacksBranch {
+		d.fail("it names no transaction or no branch")
+	} else if len(d.data) > 0 {
 		d.fail(fmt.Sprintf("%d bytes are left over", len(d.data)))
 	}
 	return r, d.err
@@ -92,13 +97,16 @@ func (d *decoder) fail(what string) {
 }
 
 func (d *decoder) take(n int) []byte {
-	if d.err != nil || n > len(d.data) {
+	if d.err != nil {
+		return nil
+	}
+	if n > len(d.data) {
 		d.fail("it ends too early")
 		return nil
 	}
 	taken := d.data[:n]
 	d.data = d.data[n:]
-	d.read = d.read + n
+	d.read += n
 	return taken
 }
 
@@ -144,11 +152,15 @@ func (d *decoder) text(n int) string {
 
 func (d *decoder) global(r *record) {
 	g := &r.global
-	r.id, g.timeoutMillis = d.int64(), d.int32()
-	g.application, g.group, g.name = d.short(), d.short(), d.short()
+	r.id = d.int64()
+	g.timeoutMillis = d.int32()
+	g.application = d.short()
+	g.group = d.short()
+	g.name = d.short()
 	r.xid = d.long()
 	d.long() // applicationData, which is not used
-	g.beganAt, g.status = d.int64(), protocol.GlobalStatus(d.byte())
+	g.beganAt = d.int64()
+	g.status = protocol.GlobalStatus(d.byte())
 	if g.status < 0 || g.status > protocol.StatusStopRollbackOrRollbackRetry {
 		d.fail(fmt.Sprintf("Seata has no status %d of a global transaction", g.status))
 	}
@@ -156,9 +168,12 @@ func (d *decoder) global(r *record) {
 
 func (d *decoder) branch(r *record) {
 	b := &r.branch
-	r.id, b.id = d.int64(), d.int64()
-	b.resource, b.lockKey = d.long(), d.lockKey()
-	b.client, b.application = d.short(), d.long()
+	r.id = d.int64()
+	b.id = d.int64()
+	b.resource = d.long()
+	b.lockKey = d.lockKey()
+	b.client = d.short()
+	b.application = d.long()
 	r.xid = d.long()
 	b.kind = protocol.BranchType(d.byte())
 	if b.kind < 0 || b.kind > protocol.TypeSagaAnnotation {
@@ -179,7 +194,8 @@ const maxLockKey = 64 << 20
 // lockKey reads a lock key, which Java compresses when the record gets too long.
 func (d *decoder) lockKey() string {
 	text := d.long()
-	if len(text) < 3 || text[0] != 0x1f || text[1] != 0x8b {
+	isGzip := len(text) >= 3 && text[0] == 0x1f && text[1] == 0x8b // gzip's magic number
+	if !isGzip {
 		return text
 	}
 	zip, err := gzip.NewReader(bytes.NewReader([]byte(text)))

@@ -96,7 +96,9 @@ func finalStatuses(s protocol.GlobalStatus) bool {
 func (p *replay) begin(s *session, r *record) {
 	// Only updates reveal the version. When any version rotates its log, it adds its old transactions again, with the
 	// status that they have in memory.
-	p.tellsAll = p.tellsAll || r.operation == updateGlobal && onlyFromTwo(r.global.status)
+	if r.operation == updateGlobal && onlyFromTwo(r.global.status) {
+		p.tellsAll = true
+	}
 	switch {
 	case finalStatuses(r.global.status):
 		p.end(r.xid)
@@ -120,13 +122,12 @@ func (p *replay) putBranch(s *session, r *record) {
 		p.early[r.xid] = append(p.early[r.xid], r)
 		return
 	}
-	for i := range s.branches {
-		if b := &s.branches[i]; b.ID == r.branch.id {
-			b.Status = r.branch.status
-			b.ApplicationData = r.branch.application
-			return
-		}
+	if b := s.branch(r.branch.id); b != nil {
+		b.Status = r.branch.status
+		b.ApplicationData = r.branch.application
+		return
 	}
+
 	b := r.branch
 	if b.status == protocol.BranchUnknown {
 		b.status = protocol.BranchRegistered // Java sets this status only after it has written the record.
@@ -138,15 +139,21 @@ func (p *replay) putBranch(s *session, r *record) {
 	p.locking = append(p.locking, lockingBranch{s.xid, b.id})
 }
 
+// dropBranch applies a record that removes a branch. s is nil if the transaction is not known.
 func (p *replay) dropBranch(s *session, r *record) {
-	if s != nil {
-		for i := range s.branches {
-			if s.branches[i].ID == r.branch.id {
-				s.branches = append(s.branches[:i], s.branches[i+1:]...)
-				s.reduced = s.reduced || s.global.status == protocol.StatusBegin
-				return
-			}
+	if s == nil {
+		p.ignored++
+		return
+	}
+	for i := range s.branches {
+		if s.branches[i].ID != r.branch.id {
+			continue
 		}
+		s.branches = append(s.branches[:i], s.branches[i+1:]...)
+		if s.global.status == protocol.StatusBegin {
+			s.reduced = true
+		}
+		return
 	}
 	p.ignored++
 }

@@ -14,11 +14,12 @@ type cache struct {
 // stay valid.
 func (c *cache) put(entries []raftpb.Entry, limit int) {
 	if len(c.entries) > 0 {
-		if keep := max(0, int(entries[0].Index)-int(c.entries[0].Index)); keep < len(c.entries) {
+		keep := max(0, int(entries[0].Index)-int(c.entries[0].Index))
+		if keep < len(c.entries) {
 			for _, e := range c.entries[keep:] {
 				c.bytes -= cost(&e)
 			}
-			c.entries = c.entries[:keep:keep]
+			c.entries = c.entries[:keep:keep] // The limited capacity makes the next append copy the array.
 		}
 	}
 	c.entries = append(c.entries, entries...)
@@ -42,8 +43,10 @@ func (c *cache) get(lo, hi, limit uint64) []raftpb.Entry {
 		return nil
 	}
 	from := lo - c.entries[0].Index
-	to, bytes := from, uint64(0)
-	for to < from+hi-lo {
+	end := from + hi - lo
+	to := from
+	var bytes uint64
+	for to < end {
 		bytes += uint64(len(c.entries[to].Data))
 		if to > from && bytes > limit {
 			break

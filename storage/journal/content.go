@@ -47,7 +47,8 @@ func (c *content) read(file File, start, end int64) error {
 // that load has dropped, so parseAt restores them first.
 func (c *content) record(offset int64) (record, error) {
 	end := min(offset+statedSize(c.data[offset:])+alignment, c.size)
-	c.data = append(c.data, make([]byte, max(0, end-int64(len(c.data))))...)
+	missingZeros := max(0, end-int64(len(c.data)))
+	c.data = append(c.data, make([]byte, missingZeros)...)
 	return parse(c.data[offset:])
 }
 

@@ -27,15 +27,19 @@ func (d Directory) Create(name string, size int64) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = disk.Allocate(file, size)
-	if err == nil {
-		err = errors.Join(file.Sync(), disk.SyncNames(string(d)))
-	}
-	if err != nil {
+	if err := d.preallocate(file, size); err != nil {
 		// Remove the file, which may have used up the disk's remaining space.
 		return nil, errors.Join(err, file.Close(), os.Remove(file.Name()))
 	}
 	return &osFile{file, size}, nil
+}
+
+// preallocate gives a new file its size, and makes the file and its name durable.
+func (d Directory) preallocate(file *os.File, size int64) error {
+	if err := disk.Allocate(file, size); err != nil {
+		return err
+	}
+	return errors.Join(file.Sync(), disk.SyncNames(string(d)))
 }
 
 // Open implements Disk.

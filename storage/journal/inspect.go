@@ -48,11 +48,11 @@ func (l *Looked) Beyond() (last raftpb.Entry) {
 	var c content
 	for i := len(numbers) - 1; i >= 0 && last.Index == 0; i-- {
 		file, err := l.disk.Open(segmentName(numbers[i]))
-		if err == nil {
-			err = errors.Join(c.load(file), file.Close())
-		}
 		if err != nil {
 			continue // this may be the damaged segment
+		}
+		if err := errors.Join(c.load(file), file.Close()); err != nil {
+			continue
 		}
 		for at := int64(0); at < c.used; {
 			r, err := c.record(at)
@@ -61,7 +61,8 @@ func (l *Looked) Beyond() (last raftpb.Entry) {
 				continue
 			}
 			at += int64(r.size)
-			if e, _, err := parseEntry(r.payload); err == nil && r.kind == kindEntry && e.Index > l.Last() {
+			e, _, err := parseEntry(r.payload)
+			if err == nil && r.kind == kindEntry && e.Index > l.Last() {
 				last = e
 			}
 		}

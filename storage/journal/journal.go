@@ -107,13 +107,15 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 	target := j.segments[len(j.segments)-1]
 	places := j.encode(state, reset, entries)
 	end := j.offset + int64(len(j.seals.data))
-	_, err := target.file.WriteAt(j.seals.data, j.offset)
-	if err == nil && (end > j.zeros || j.offset == 0) {
-		j.zeros = min(end+zerosAhead, target.file.Size())
-		_, err = target.file.WriteAt(zeros[:j.zeros-end], end)
-	}
-	if err != nil {
+	if _, err := target.file.WriteAt(j.seals.data, j.offset); err != nil {
 		return j.fail("write to the log", err)
+	}
+	newSegment := j.offset == 0 // j.zeroedUpTo then still refers to the previous segment
+	if end > j.zeros || newSegment {
+		j.zeros = min(end+zerosAhead, target.file.Size())
+		if _, err := target.file.WriteAt(zeros[:j.zeros-end], end); err != nil {
+			return j.fail("write to the log", err)
+		}
 	}
 	if err := target.file.Sync(); err != nil {
 		return j.fail("make the log durable", err)
@@ -177,7 +179,12 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 		s.data = binary.AppendUvarint(s.data, previous)
 		s.data = binary.AppendUvarint(s.data, uint64(e.Type))
 		s.data = append(s.data, e.Data...)
-		places[i] = location{segment: j.segments[len(j.segments)-1].number, offset: uint32(j.offset) + uint32(at), size: uint32(len(s.data) - at), term: e.Term}
+		places[i] = location{
+			segment: j.segments[len(j.segments)-1].number,
+			offset:  uint32(j.offset) + uint32(at),
+			size:    uint32(len(s.data) - at),
+			term:    e.Term,
+		}
 		s.seal(at, i == len(entries)-1)
 		previous = e.Term
 	}
@@ -267,7 +274,8 @@ func (j *Journal) Entries(lo, hi, limit uint64) ([]raftpb.Entry, error) {
 		return found, nil
 	}
 	var entries []raftpb.Entry
-	for i, bytes := lo, uint64(0); i < hi; i++ {
+	var bytes uint64
+	for i := lo; i < hi; i++ {
 		e, err := j.read(i)
 		if err != nil {
 			return nil, err
@@ -290,14 +298,19 @@ func (j *Journal) read(i uint64) (raftpb.Entry, error) {
 		return raftpb.Entry{}, fmt.Errorf("read entry %d of the log: %w", i, err)
 	}
 	r, err := parse(data)
-	var e raftpb.Entry
-	if err == nil {
-		e, _, err = parseEntry(r.payload)
+	if err != nil {
+		return raftpb.Entry{}, damagedEntry(i, p)
 	}
+	e, _, err := parseEntry(r.payload)
 	if err != nil || e.Index != i || e.Term != p.term {
-		return raftpb.Entry{}, fmt.Errorf("%w: entry %d, at offset %d of %s", ErrDamaged, i, p.offset, segmentName(p.segment))
+		return raftpb.Entry{}, damagedEntry(i, p)
 	}
 	return e, nil
+}
+
+// damagedEntry returns the error for entry i, whose record at loc is unreadable or holds a different entry.
+func damagedEntry(i uint64, loc location) error {
+	return fmt.Errorf("%w: entry %d, at offset %d of %s", ErrDamaged, i, loc.offset, segmentName(loc.segment))
 }
 
 var errBadPayload = errors.New("a record of an unknown form")
@@ -306,7 +319,9 @@ var errBadPayload = errors.New("a record of an unknown form")
 // memory with payload.
 func parseEntry(payload []byte) (e raftpb.Entry, previous uint64, err error) {
 	f := fields{data: payload}
-	e.Index, e.Term, previous = f.uvarint(), f.uvarint(), f.uvarint()
+	e.Index = f.uvarint()
+	e.Term = f.uvarint()
+	previous = f.uvarint()
 	e.Type = raftpb.EntryType(f.uvarint())
 	if f.bad {
 		return e, 0, errBadPayload

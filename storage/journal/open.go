@@ -28,17 +28,13 @@ const defaultCacheBytes = 8 << 20
 // Open reads and verifies the journal on disk, or creates a new journal if the disk is empty. It erases an incomplete
 // last append. If the log is corrupt, the error wraps ErrDamaged and gives the location.
 func Open(disk Disk, o Options) (*Journal, error) {
-	j := &Journal{disk: disk, segmentBytes: cmp.Or(o.SegmentBytes, DefaultSegmentBytes), cacheBytes: cmp.Or(o.CacheBytes, defaultCacheBytes)}
+	j := &Journal{
+		disk:         disk,
+		segmentBytes: cmp.Or(o.SegmentBytes, DefaultSegmentBytes),
+		cacheBytes:   cmp.Or(o.CacheBytes, defaultCacheBytes),
+	}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
-	end, err := (&scan{journal: j}).all()
-	if err == nil && end.garbage > 0 {
-		o.Logger.Warn("the last write to the log is incomplete and was removed, as after a power failure",
-			"file", segmentName(j.segments[len(j.segments)-1].number), "offset", end.offset, "bytes", end.garbage, "last entry", j.Last())
-	}
-	if err == nil && len(j.segments) > 0 {
-		err = j.repairTail(end)
-	}
-	if err != nil {
+	if err := j.scanAndRepair(o.Logger); err != nil {
 		return nil, errors.Join(fmt.Errorf("read the log: %w", err), j.Close())
 	}
 	if len(j.segments) == 0 { // This first write is smaller than a disk sector, so it is atomic.
@@ -47,22 +43,38 @@ func Open(disk Disk, o Options) (*Journal, error) {
 	return j, nil
 }
 
+// scanAndRepair rebuilds the journal from its segments, and repairs the end of the last segment.
+func (j *Journal) scanAndRepair(logger *slog.Logger) error {
+	end, err := (&scan{journal: j}).all()
+	if err != nil {
+		return err
+	}
+	if end.garbage > 0 {
+		logger.Warn("the last write to the log is incomplete and was removed, as after a power failure",
+			"file", segmentName(j.segments[len(j.segments)-1].number), "offset", end.offset, "bytes", end.garbage, "last entry", j.Last())
+	}
+	if len(j.segments) == 0 {
+		return nil
+	}
+	return j.repairTail(end)
+}
+
 // repairTail writes and syncs the last complete append again, and overwrites the remains of any incomplete append after
 // it with zeros.
 //
 // The previous process may have exited before its last sync, or because that sync failed. After a failed sync, the data
 // can still be read from the page cache, but it reaches the disk only if it is written again.
 func (j *Journal) repairTail(end ending) error {
-	tail := j.segments[len(j.segments)-1].file
-	last := make([]byte, end.offset-end.last+end.garbage)
-	_, err := tail.ReadAt(last[:end.offset-end.last], end.last)
-	if err == nil {
-		_, err = tail.WriteAt(last, end.last)
-	}
-	if err != nil {
+	file := j.segments[len(j.segments)-1].file
+	appendBytes := end.offset - end.last
+	data := make([]byte, appendBytes+end.garbage) // the part after the append stays zero
+	if _, err := file.ReadAt(data[:appendBytes], end.last); err != nil {
 		return err
 	}
-	return tail.Sync()
+	if _, err := file.WriteAt(data, end.last); err != nil {
+		return err
+	}
+	return file.Sync()
 }
 
 // listSegments returns the numbers of the segments, in ascending order. If the numbers have a gap, it omits the

@@ -50,8 +50,12 @@ func (s *scan) all() (end ending, err error) {
 		}
 		if !s.hasHead() {
 			// The process may have crashed during the first append to the newest segment. In that case the previous
-			// segment is the last, and this file will be created again.
-			if rest := s.ending(0); i < len(numbers)-1 || rest.durable >= 0 || i == 0 && rest.garbage > maxHead {
+			// segment is the last, and this file will be created again. In the following cases, a crash cannot be the
+			// cause.
+			rest := s.ending(0)
+			hasLaterAppend := i < len(numbers)-1 || rest.durable >= 0
+			exceedsFirstAppend := i == 0 && rest.garbage > maxHead // a new journal's first append has no entries
+			if hasLaterAppend || exceedsFirstAppend {
 				return end, damaged(next, 0, "the head is unreadable")
 			}
 			if s.cutShort(0) {
@@ -94,7 +98,10 @@ func (s *scan) completeAppend(offset int64) []record {
 	s.records = s.records[:0]
 	for offset < s.used {
 		r, err := s.record(offset)
-		if err != nil || r.first != (len(s.records) == 0) {
+		if err != nil {
+			return nil
+		}
+		if r.first != (len(s.records) == 0) { // only the first record has flagFirst, and it must have it
 			return nil
 		}
 		s.records = append(s.records, r)
@@ -109,17 +116,19 @@ func (s *scan) completeAppend(offset int64) []record {
 // segment verifies and applies the records of all complete appends in the loaded segment.
 func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 	j := s.journal
-	offset, last := int64(0), int64(0)
+	var offset int64
+	var last int64 // offset of the last complete append
 	for records := s.completeAppend(0); len(records) > 0; records = s.completeAppend(offset) {
 		last = offset
 		for i := range records {
 			r := &records[i]
-			if r.previous != j.seals.last && !(oldest && offset == 0) {
+			startsLog := oldest && offset == 0 // this record has no predecessor on the disk
+			if r.previous != j.seals.last && !startsLog {
 				return ending{}, damaged(from, offset, "the record before this one is missing or another one")
 			}
 			p := location{segment: from.number, offset: uint32(offset), size: uint32(headBytes + len(r.payload))}
-			if what := s.take(r, p, oldest && offset == 0); what != "" {
-				return ending{}, damaged(from, offset, what)
+			if damage := s.take(r, p, startsLog); damage != "" {
+				return ending{}, damaged(from, offset, damage)
 			}
 			j.seals.last = r.own
 			offset += int64(r.size)
@@ -179,7 +188,9 @@ func (s *scan) head(f fields, p location, begins bool) (wrong string) {
 		j.log.base = last
 		return ""
 	}
-	if term, err := j.log.term(last.Index); err != nil || last.Index != j.Last() || last.Term != term || state != j.state {
+	term, err := j.log.term(last.Index)
+	sameLastEntry := err == nil && last.Index == j.Last() && last.Term == term
+	if !sameLastEntry || state != j.state {
 		return "a head that contradicts the segments before it"
 	}
 	return ""
@@ -193,10 +204,13 @@ func (s *scan) entry(payload []byte, p location) (wrong string) {
 	if err != nil {
 		return "an entry of an unknown form"
 	}
-	if !s.reset && 0 < e.Index && e.Index <= j.log.base.Index {
+	replacesDeletedEntry := !s.reset && 0 < e.Index && e.Index <= j.log.base.Index
+	if replacesDeletedEntry {
 		j.log = index{base: Base{Index: e.Index - 1, Term: previous}}
 	}
-	if term, err := j.log.term(e.Index - 1); err != nil || e.Index <= j.log.base.Index || term != previous {
+	term, err := j.log.term(e.Index - 1)
+	continuesLog := err == nil && e.Index > j.log.base.Index && term == previous
+	if !continuesLog {
 		return fmt.Sprintf("entry %d of term %d, which does not follow those before it", e.Index, e.Term)
 	}
 	p.term = e.Term

@@ -30,7 +30,8 @@ func appendFrame(dst []byte, log string, m *quorum.Message) ([]byte, error) {
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(frameHead-4+len(log)+size))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(m.Asked))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(m.Echo))
-	dst = append(append(dst, byte(len(log))), log...)
+	dst = append(dst, byte(len(log)))
+	dst = append(dst, log...)
 	at := len(dst)
 	dst = append(dst, make([]byte, size)...)
 	_, err := m.MarshalTo(dst[at:])
@@ -43,7 +44,8 @@ func readFrame(in *bufio.Reader) (log string, m quorum.Message, err error) {
 	if _, err := io.ReadFull(in, head[:]); err != nil {
 		return "", m, err
 	}
-	size := int64(binary.LittleEndian.Uint32(head[:])) - frameHead + 4
+	// size counts the bytes after the head: the log's name and the message.
+	size := int64(binary.LittleEndian.Uint32(head[:])) - (frameHead - 4)
 	named := int64(head[frameHead-1])
 	if size < named || size > maxFrame {
 		return "", m, fmt.Errorf("a message of %d bytes; at most %d are allowed", size, maxFrame)

@@ -132,12 +132,18 @@ var (
 func (mine *Hello) refusal(theirs *Hello) error {
 	switch {
 	case theirs.Cluster != mine.Cluster:
-	case theirs.Log != "" && mine.Log != "" && theirs.Log != mine.Log:
+		// The logs and ids of different clusters cannot be compared, so there is no more specific error.
+	case mine.hasOtherLogThan(theirs):
 		return fmt.Errorf("%w: %w: %s", ErrRefused, ErrOtherLog, theirs.Refused)
 	case theirs.ID == mine.ID && theirs.Name != mine.Name:
 		return fmt.Errorf("%w: %w: %s", ErrRefused, ErrCopy, theirs.Refused)
 	}
 	return fmt.Errorf("%w: %s", ErrRefused, theirs.Refused)
+}
+
+// hasOtherLogThan reports whether both nodes have joined a log, and the logs differ.
+func (mine *Hello) hasOtherLogThan(theirs *Hello) bool {
+	return theirs.Log != "" && mine.Log != "" && theirs.Log != mine.Log
 }
 
 // check compares a caller's Hello with this node's, and returns the reason to refuse the caller, or nil.
@@ -153,7 +159,7 @@ func (mine *Hello) check(theirs *Hello) error {
 		return fmt.Errorf("the caller wants node %.64q, and this is %s: the address is in the wrong place of the list of nodes", theirs.To, mine.Name)
 	case theirs.Timeout != mine.Timeout:
 		return fmt.Errorf("the caller's election time-out is %v, and this node's is %v: give all nodes the same", theirs.Timeout, mine.Timeout)
-	case theirs.Log != "" && mine.Log != "" && theirs.Log != mine.Log:
+	case mine.hasOtherLogThan(theirs):
 		return fmt.Errorf("node %.64s has the log of another cluster with the same name: give one of the two an empty data directory", theirs.Name)
 	case theirs.Name == mine.Name:
 		return fmt.Errorf("another process is node %s of cluster %s as well: stop one of the two", mine.Name, mine.Cluster)
@@ -166,9 +172,11 @@ func (mine *Hello) check(theirs *Hello) error {
 // writeHello writes prefix and h as one line.
 func writeHello(nc net.Conn, prefix string, h *Hello) error {
 	text, err := json.Marshal(h)
-	if err == nil {
-		_, err = nc.Write(append(append([]byte(prefix), text...), '\n'))
+	if err != nil {
+		return err
 	}
+	line := append([]byte(prefix), text...)
+	_, err = nc.Write(append(line, '\n'))
 	return err
 }
 
@@ -176,41 +184,50 @@ func writeHello(nc net.Conn, prefix string, h *Hello) error {
 func readAnswer(nc net.Conn) (h Hello, err error) {
 	// The temporary buffer loses no data, because the other node sends nothing more until it gets a request.
 	line, err := bufio.NewReader(nc).ReadSlice('\n')
-	if err == nil && bytes.HasPrefix(line, []byte(earlierRefusal)) {
+	if err != nil {
+		return h, invalidReply(err)
+	}
+	if bytes.HasPrefix(line, []byte(earlierRefusal)) {
 		return h, ErrEarlier
 	}
-	if err == nil {
-		err = json.Unmarshal(line, &h)
+	if err := json.Unmarshal(line, &h); err != nil {
+		return h, invalidReply(err)
 	}
-	if err != nil {
-		err = fmt.Errorf("it does not answer as a node of a cluster (is TLS set on one of the nodes only?): %w", err)
-	}
-	return h, err
+	return h, nil
+}
+
+// invalidReply wraps an error in reading the called node's Hello.
+func invalidReply(err error) error {
+	return fmt.Errorf("it does not answer as a node of a cluster (is TLS set on one of the nodes only?): %w", err)
 }
 
 // readCaller reads the caller's Hello from a new connection. If the caller runs an earlier release, readCaller sends it
 // a refusal in that release's format and returns an error that wraps ErrEarlier.
 func (mine *Hello) readCaller(nc net.Conn, in *bufio.Reader) (h Hello, err error) {
 	line, err := in.ReadSlice('\n')
-	if err == nil && bytes.HasPrefix(line, []byte(EarlierOpening)) {
+	if err != nil {
+		return h, invalidOpening(err)
+	}
+	if bytes.HasPrefix(line, []byte(EarlierOpening)) {
 		caller := "?"
 		if words := bytes.Fields(line); len(words) > 4 {
-			caller = string(words[4])
+			caller = string(words[4]) // in protocol version 1, the fifth word is the caller's name
 		}
 		// If this write fails, the caller will dial again.
 		_, _ = fmt.Fprintf(nc, "%snode %s runs a later release, and has no part in the log of node %.64s until that is upgraded, too\n", earlierRefusal, mine.Name, caller)
 		return h, fmt.Errorf("node %.64s was refused: %w", caller, ErrEarlier)
 	}
-	text, ours := bytes.CutPrefix(line, []byte(Opening))
-	switch {
-	case err != nil:
-	case !ours:
-		err = fmt.Errorf("the connection begins with %.40q, want %q", line, Opening)
-	default:
-		err = json.Unmarshal(text, &h)
+	text, hasOpening := bytes.CutPrefix(line, []byte(Opening))
+	if !hasOpening {
+		return h, invalidOpening(fmt.Errorf("the connection begins with %.40q, want %q", line, Opening))
 	}
-	if err != nil {
-		err = fmt.Errorf("a node of a cluster does not introduce itself: %w", err)
+	if err := json.Unmarshal(text, &h); err != nil {
+		return h, invalidOpening(err)
 	}
-	return h, err
+	return h, nil
+}
+
+// invalidOpening wraps an error in reading a caller's Hello.
+func invalidOpening(err error) error {
+	return fmt.Errorf("a node of a cluster does not introduce itself: %w", err)
 }

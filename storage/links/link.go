@@ -87,11 +87,12 @@ func (k *link) run(ctx context.Context) {
 		mine := k.of.hello(k.peer.Name)
 		nc, theirs, err := k.of.dialPeer(ctx, k.peer.Member, &mine)
 		k.recordStatus(&theirs, err)
-		if err == nil {
+		connected := err == nil
+		if connected {
 			if told {
 				k.of.logger.Info("another node of the cluster answers again", "node", k.peer.Name, "address", k.peer.Address)
 			}
-			err = k.write(ctx, nc)
+			err = k.write(ctx, nc) // blocks until the connection ends
 			k.recordStatus(&theirs, errEnded)
 			k.of.drop(nc)
 			k.of.node.Unreachable(theirs.ID)
@@ -101,6 +102,7 @@ func (k *link) run(ctx context.Context) {
 		} else if theirs.Name != k.peer.Name { // try the next address, unless the right node has refused
 			place++
 		}
+
 		if !told && time.Since(answered) > patience && ctx.Err() == nil {
 			told = true
 			what := "another node of the cluster does not answer"
@@ -214,11 +216,15 @@ func (k *link) sendHeartbeats(ctx context.Context, to Member) {
 		return // the next large entry tries again
 	}
 	defer k.of.drop(nc)
-	for open := untilItEnds(ctx, nc); ; {
+	open := untilItEnds(ctx, nc)
+	for {
 		select {
 		case m := <-k.beats:
 			frame, err := appendFrame(nil, k.of.node.Hello().Log, &m)
-			if err != nil || writeAll(nc, frame) != nil {
+			if err != nil {
+				return
+			}
+			if err := writeAll(nc, frame); err != nil {
 				return
 			}
 		case <-open.Done():

@@ -131,7 +131,14 @@ func (l *Links) Follow(members, others []Member) {
 		k := l.links[m.Name]
 		if k == nil {
 			ctx, end := context.WithCancel(context.Background())
-			k = &link{of: l, peer: Peer{Member: m, Away: ErrUnheard}, end: end, waiting: make(chan quorum.Message, maxWaiting), beats: make(chan quorum.Message, maxBeats), again: make(chan struct{}, 1)}
+			k = &link{
+				of:      l,
+				peer:    Peer{Member: m, Away: ErrUnheard},
+				end:     end,
+				waiting: make(chan quorum.Message, maxWaiting),
+				beats:   make(chan quorum.Message, maxBeats),
+				again:   make(chan struct{}, 1),
+			}
 			l.links[m.Name] = k
 			l.running.Go(func() { k.run(ctx) })
 		}
@@ -173,7 +180,8 @@ func (l *Links) reportLostSnapshot(m quorum.Message) {
 // hello returns this node's Hello for a handshake with the node named to.
 func (l *Links) hello(to string) Hello {
 	h := l.node.Hello()
-	h.Process, h.To = l.process, to
+	h.Process = l.process
+	h.To = to
 	return h
 }
 
@@ -208,24 +216,31 @@ func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Co
 		// A snapshot's connection gets no such timeout, because the receiver may stall while it waits for its disk.
 		setUserTimeout(nc, patience)
 	}
-	err = nc.SetDeadline(time.Now().Add(patience))
-	if err == nil {
-		err = writeHello(nc, Opening, mine)
-	}
-	if err == nil {
-		theirs, err = readAnswer(nc)
-	}
-	if err == nil && theirs.Refused != "" {
-		err = mine.refusal(&theirs)
-	}
-	if err == nil {
-		err = nc.SetDeadline(time.Time{})
-	}
+	theirs, err = callHandshake(nc, mine)
 	if err != nil {
 		l.drop(nc)
 		return nil, theirs, err
 	}
 	return nc, theirs, nil
+}
+
+// callHandshake sends this node's Hello on a connection that it has dialed, and reads the reply. If the other node
+// refuses the connection, callHandshake returns both the reply and an error.
+func callHandshake(nc net.Conn, mine *Hello) (Hello, error) {
+	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
+		return Hello{}, err
+	}
+	if err := writeHello(nc, Opening, mine); err != nil {
+		return Hello{}, err
+	}
+	theirs, err := readAnswer(nc)
+	if err != nil {
+		return theirs, err
+	}
+	if theirs.Refused != "" {
+		return theirs, mine.refusal(&theirs)
+	}
+	return theirs, nc.SetDeadline(time.Time{})
 }
 
 // track registers a connection, so that Close closes it and waits until it is dropped. It returns false if Close has
@@ -267,7 +282,8 @@ func (l *Links) Serve(nc net.Conn) error {
 	}
 	l.running.Go(func() {
 		defer l.drop(nc)
-		if err := l.unlessLogged(l.listen(nc, in, theirs)); err != nil {
+		err := l.listen(nc, in, theirs)
+		if l.unlessLogged(err) != nil {
 			l.logger.Warn("ended the connection of another node, which will call again", "reason", err)
 		}
 	})
@@ -285,32 +301,44 @@ func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = mine.check(&theirs)
-	if err == nil {
-		err = l.node.Admit(&theirs)
-	}
-	if err == nil && mine.Log == "" && theirs.Log != "" {
-		err = l.node.Adopt(theirs.Log)
-		if err == nil {
-			mine.Log = theirs.Log
-		}
-	}
-	if err != nil {
-		mine.Refused, mine.Stranger = err.Error(), errors.Is(err, ErrStranger)
+
+	refusal := l.admitCaller(&mine, &theirs)
+	if refusal != nil {
+		mine.Refused = refusal.Error()
+		mine.Stranger = errors.Is(refusal, ErrStranger)
 	} else {
 		mine.Voters = l.node.Voters()
 	}
-	if sent := errors.Join(writeHello(nc, "", &mine), nc.SetDeadline(time.Time{})); sent != nil {
+	if err := errors.Join(writeHello(nc, "", &mine), nc.SetDeadline(time.Time{})); err != nil {
 		return nil, nil // the caller tries again
 	}
-	if err != nil {
-		return nil, fmt.Errorf("node %.64s was refused: %w", theirs.Name, err)
+
+	if refusal != nil {
+		return nil, fmt.Errorf("node %.64s was refused: %w", theirs.Name, refusal)
 	}
 	if theirs.Duty == Copied {
 		l.node.Returned()
 		return nil, nil
 	}
 	return &theirs, nil
+}
+
+// admitCaller returns the reason to refuse a caller, or nil. If this node has no log yet, it joins the log of an
+// accepted caller, and admitCaller updates mine.Log.
+func (l *Links) admitCaller(mine, theirs *Hello) error {
+	if err := mine.check(theirs); err != nil {
+		return err
+	}
+	if err := l.node.Admit(theirs); err != nil {
+		return err
+	}
+	if mine.Log == "" && theirs.Log != "" {
+		if err := l.node.Adopt(theirs.Log); err != nil {
+			return err
+		}
+		mine.Log = theirs.Log
+	}
+	return nil
 }
 
 // listen receives messages or a snapshot from a caller until the connection ends. It returns nil if the connection was
@@ -323,14 +351,14 @@ func (l *Links) listen(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	defer l.called(theirs, -1)
 	for {
 		m, err := l.read(in, theirs)
-		if err == nil && m.Type == raftpb.MsgSnap {
-			err = fmt.Errorf("node %.64s announces a snapshot without its content", theirs.Name)
-		}
 		if err != nil {
 			if hasEnded(err) {
 				return nil
 			}
 			return err
+		}
+		if m.Type == raftpb.MsgSnap {
+			return fmt.Errorf("node %.64s announces a snapshot without its content", theirs.Name)
 		}
 		l.node.Receive(m)
 	}
@@ -366,7 +394,7 @@ func (l *Links) called(theirs *Hello, change int) {
 		c = new(caller)
 		l.callers[theirs.Name] = c
 	}
-	c.calls = c.calls + change
+	c.calls += change
 	c.says = theirs.Address
 	if c.calls == 0 {
 		delete(l.callers, theirs.Name)

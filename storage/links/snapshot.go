@@ -53,22 +53,23 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 	if err != nil {
 		return err
 	}
+	if err := writeAll(nc, frame); err != nil {
+		return err
+	}
 	out := &chunkWriter{nc: nc}
-	err = writeAll(nc, frame)
-	if err == nil {
-		_, err = io.CopyBuffer(out, content, make([]byte, piece))
+	if _, err := io.CopyBuffer(out, content, make([]byte, piece)); err != nil {
+		return err
 	}
-	if err == nil {
-		_, err = out.Write(nil)
+	if _, err := out.Write(nil); err != nil { // the empty chunk marks the end
+		return err
 	}
-	if err == nil {
-		// The receiver needs time to sync the snapshot and to read it.
-		err = nc.SetReadDeadline(time.Now().Add(10 * time.Minute))
+
+	// The receiver needs time to sync the snapshot and to read it.
+	if err := nc.SetReadDeadline(time.Now().Add(10 * time.Minute)); err != nil {
+		return err
 	}
-	answer := make([]byte, len(whole))
-	if err == nil {
-		_, err = io.ReadFull(nc, answer)
-	}
+	ack := make([]byte, len(whole))
+	_, err = io.ReadFull(nc, ack)
 	return err
 }
 

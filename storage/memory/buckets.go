@@ -57,7 +57,10 @@ func (b *buckets) remove(t *txn, key int64) {
 // in iterates over the transactions of a bucket, in no particular order.
 func (b *buckets) in(key int64) iter.Seq[*txn] {
 	return func(yield func(*txn) bool) {
-		for t := b.first[key]; t != nil && yield(t); t = t.beside[b.which].next {
+		for t := b.first[key]; t != nil; t = t.beside[b.which].next {
+			if !yield(t) {
+				return
+			}
 		}
 	}
 }

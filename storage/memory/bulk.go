@@ -58,15 +58,21 @@ func (l *lockTable) isBulk(b *storage.Branch) bool {
 	for _, other := range l.bulks {
 		compared += min(size, len(other.lockKey))
 	}
-	return compared <= equalBulks*size && strings.IndexByte(b.LockKey, '^') < 0 && strings.IndexByte(b.ResourceID, '^') < 0
+	if compared > equalBulks*size {
+		return false
+	}
+	return strings.IndexByte(b.LockKey, '^') < 0 && strings.IndexByte(b.ResourceID, '^') < 0
 }
 
 // bulkOf builds the bulk of a branch, or returns it from the cache l.lastBulk. It may be called without the store's
 // mutex. It fails if the lock key is malformed.
 func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
-	if made := l.made.Load(); made != nil && made.branch == b.ID && made.lockKey == b.LockKey {
-		return made, nil
+	cached := l.made.Load()
+	if cached != nil && cached.branch == b.ID && cached.lockKey == b.LockKey {
+		return cached, nil
 	}
+
+	// The first pass counts the rows of each table, to size the hash tables. The second pass fills them.
 	made := &bulk{branch: b.ID, lockKey: b.LockKey, sets: make(map[table]*rowSet)}
 	if err := made.each(b, func(set *rowSet, _ string, _ int) { set.count++ }); err != nil {
 		return nil, err
@@ -118,14 +124,22 @@ func (s *rowSet) row(slot uint64) string {
 // is reports whether an occupied slot refers to row.
 func (s *rowSet) is(slot uint64, row string) bool {
 	rest := s.lockKey[uint32(slot)-1:]
-	return strings.HasPrefix(rest, row) && (len(rest) == len(row) || rest[len(row)] == ',' || rest[len(row)] == ';')
+	if !strings.HasPrefix(rest, row) {
+		return false
+	}
+	// The primary key must also end where row ends.
+	return len(rest) == len(row) || rest[len(row)] == ',' || rest[len(row)] == ';'
 }
 
 // find returns the index of the slot that holds row, or of the free slot where row belongs. sum must be hash(row).
 func (s *rowSet) find(row string, sum uint64) int {
 	mask := len(s.slots) - 1
 	i := int(sum) & mask
-	for s.slots[i] != 0 && (s.slots[i]>>placeBits != sum>>placeBits || !s.is(s.slots[i], row)) {
+	for s.slots[i] != 0 {
+		sameHash := s.slots[i]>>placeBits == sum>>placeBits
+		if sameHash && s.is(s.slots[i], row) {
+			break
+		}
 		i = (i + 1) & mask
 	}
 	return i
@@ -136,10 +150,14 @@ func (s *rowSet) has(row string, sum uint64) bool { return s.slots[s.find(row, s
 func (s *rowSet) add(row string, at int) {
 	sum := hash(row)
 	if i := s.find(row, sum); s.slots[i] == 0 {
-		s.slots[i] = sum>>placeBits<<placeBits | uint64(at+1)
+		hashBits := sum >> placeBits << placeBits
+		s.slots[i] = hashBits | uint64(at+1)
 		s.count++
 	}
 }
+
+// position returns the offset of row in the lock key plus 1, or 0 if the set does not contain row.
+func (s *rowSet) position(row string) uint32 { return uint32(s.slots[s.find(row, hash(row))]) }
 
 // eachOverlap calls f for each row of set that is also in l.rows or in another rowSet, with the transaction that holds
 // it there. It always iterates over the smaller side. Shared locks are ignored.
@@ -158,15 +176,15 @@ func (l *tableLocks) eachOverlap(set *rowSet, f func(row string, owner *txn)) {
 		})
 	}
 	for _, other := range l.many {
-		few, many := set, other
-		if few.count > many.count {
-			few, many = other, set
-		}
 		if other == set {
 			continue
 		}
-		few.each(func(row string) {
-			if many.has(row, hash(row)) {
+		smaller, larger := set, other
+		if smaller.count > larger.count {
+			smaller, larger = larger, smaller
+		}
+		smaller.each(func(row string) {
+			if larger.has(row, hash(row)) {
 				f(row, other.txn)
 			}
 		})
@@ -196,14 +214,18 @@ func (l *lockTable) conflictOfBulk(t *txn, b *storage.Branch) error {
 			continue
 		}
 		here.eachOverlap(set, func(row string, owner *txn) {
-			if place := uint32(set.slots[set.find(row, hash(row))]); owner != t && place < first {
-				first, held = place, &storage.LockHeld{Key: storage.NewRowKey(at.resource, at.name, row), Holder: l.holder(here, at, row)}
+			position := set.position(row)
+			if owner != t && position < first {
+				first = position
+				held = &storage.LockHeld{Key: storage.NewRowKey(at.resource, at.name, row), Holder: l.holder(here, at, row)}
 			}
 		})
 		for row, all := range here.sharers {
-			place := uint32(set.slots[set.find(row, hash(row))]) // 0 if the row is not in the set
-			if other, found := all.other(t); found && place != 0 && place < first {
-				first, held = place, &storage.LockHeld{Key: storage.NewRowKey(at.resource, at.name, row), Holder: other}
+			position := set.position(row)
+			other, found := all.other(t)
+			if found && position != 0 && position < first {
+				first = position
+				held = &storage.LockHeld{Key: storage.NewRowKey(at.resource, at.name, row), Holder: other}
 			}
 		}
 	}

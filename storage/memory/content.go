@@ -79,7 +79,9 @@ func (c *content) find(x string) (*txn, int64) {
 // be waiting to be applied.
 func (c *content) check(b *storage.Batch) error {
 	t, id := c.find(b.XID)
-	if t == nil && c.hasTombstone(id) || t != nil && t.state.Revision != b.Revision {
+	finished := t == nil && c.hasTombstone(id)
+	changed := t != nil && t.state.Revision != b.Revision
+	if finished || changed {
 		return storage.ErrMoved
 	}
 	return c.checkLocks(t, b)
@@ -237,7 +239,10 @@ func (c *content) unlock(b *storage.Batch, had []storage.Branch) {
 	for _, branches := range [2][]storage.Branch{had, b.Add} {
 		for i := range branches {
 			branch := &branches[i]
-			if branch.Locked && (all || slices.Contains(b.Unlock, branch.ID) || slices.Contains(b.Remove, branch.ID)) {
+			if !branch.Locked {
+				continue
+			}
+			if all || slices.Contains(b.Unlock, branch.ID) || slices.Contains(b.Remove, branch.ID) {
 				c.locks.release(branch)
 			}
 		}

@@ -39,13 +39,15 @@ func (c *idempotencyKeys) take(b *storage.Batch) error {
 	if !ok {
 		return nil
 	}
-	switch earlier := c.byKey[entry.Key]; {
-	case earlier == nil:
+	earlier := c.byKey[entry.Key]
+	if earlier == nil {
 		c.add(entry)
-	case b.Resume == 0:
-		return &storage.Claimed{Earlier: *earlier}
+		return nil
 	}
-	return nil
+	if b.Resume != 0 {
+		return nil
+	}
+	return &storage.Claimed{Earlier: *earlier}
 }
 
 func (c *idempotencyKeys) add(entry storage.Claim) {
@@ -69,7 +71,8 @@ func (c *idempotencyKeys) expire(now int64) {
 		for _, entry := range c.seconds[0].keys {
 			delete(c.byKey, entry.Key)
 		}
-		c.seconds[0], c.seconds = keysOfSecond{}, c.seconds[1:]
+		c.seconds[0] = keysOfSecond{} // let the garbage collector free the keys
+		c.seconds = c.seconds[1:]
 	}
 }
 
@@ -79,7 +82,11 @@ func (c *idempotencyKeys) expire(now int64) {
 func (s *Store) expiresKeys(b *storage.Batch) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return len(b.Add) == 0 && b.At > s.clock && len(s.idempotencyKeys.seconds) > 0 && s.idempotencyKeys.seconds[0].end <= b.At
+	if len(b.Add) > 0 || b.At <= s.clock {
+		return false
+	}
+	groups := s.idempotencyKeys.seconds
+	return len(groups) > 0 && groups[0].end <= b.At
 }
 
 // writeIdempotencyKeys writes the keys to a snapshot as notes. It calls yield before each group, to let other

@@ -73,13 +73,17 @@ func (l *lockTable) conflict(t *txn, resource, name, pk, group string, shared bo
 		return nil
 	}
 	owner := here.owner(row)
-	if owner == nil || owner == t {
-		if other, held := here.sharers[row].other(t); held && (!shared || other.Group != group) {
-			return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: other}
-		}
+	if owner != nil && owner != t {
+		return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: l.holder(here, at, row)}
+	}
+	other, held := here.sharers[row].other(t)
+	if !held {
 		return nil
 	}
-	return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: l.holder(here, at, row)}
+	if shared && other.Group == group {
+		return nil
+	}
+	return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: other}
 }
 
 // owner returns the transaction that holds the exclusive lock on a row, or nil.
@@ -216,9 +220,11 @@ func (l *lockTable) names(b *storage.Branch, at table, row string) (found bool) 
 		return set != nil && set.has(row, hash(row))
 	}
 	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // The lock key was validated before.
-		one, key := place(b.ResourceID, name, pk)
+		rowTable, key := place(b.ResourceID, name, pk)
 		_, shared := b.SharedAt(offset)
-		found = found || one == at && key == row && !shared
+		if rowTable == at && key == row && !shared {
+			found = true
+		}
 		return nil
 	})
 	return found
@@ -244,7 +250,9 @@ func (s *Store) CheckLocks(ctx context.Context, xid string, rows []storage.RowKe
 // ScanLocks implements storage.Store. f may call the store.
 func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
 	s.mu.RLock()
-	locks, tables, err := &s.content.locks, maps.Clone(s.locks.tables), s.open(ctx)
+	locks := &s.content.locks
+	tables := maps.Clone(s.locks.tables)
+	err := s.open(ctx)
 	s.mu.RUnlock()
 	if err != nil {
 		return err
@@ -274,7 +282,8 @@ type heldRow struct {
 // between two chunks.
 func (l *lockTable) parts(mu *sync.RWMutex, here *tableLocks, at table) iter.Seq[[]heldRow] {
 	return func(yield func([]heldRow) bool) {
-		for part := range parts(mu, here.rows, func(row string, _ holder) heldRow { return heldRow{row, l.holder(here, at, row)} }) {
+		exclusiveRow := func(row string, _ holder) heldRow { return heldRow{row, l.holder(here, at, row)} }
+		for part := range parts(mu, here.rows, exclusiveRow) {
 			if !yield(part) {
 				return
 			}

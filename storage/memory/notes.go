@@ -111,15 +111,19 @@ func writeNote(out *bufio.Writer, n storage.Note) {
 // returns the other notes. No note has an empty kind, so an empty kind marks the end.
 func (r *reader) notes(keys *idempotencyKeys) map[note]string {
 	notes := make(map[note]string)
-	for kind := r.text(); kind != "" && r.err == nil; kind = r.text() {
-		key, value := r.text(), r.text()
+	for {
+		kind := r.text()
+		if kind == "" || r.err != nil {
+			return notes
+		}
+		key := r.text()
+		value := r.text()
 		if entry, ok := storage.ParseClaim(value); ok && kind == noteIdempotency {
 			keys.add(entry)
 		} else {
 			notes[note{kind, key}] = value
 		}
 	}
-	return notes
 }
 
 // Others implements storage.Movable. The list is always empty, because no other coordinator can share this store.

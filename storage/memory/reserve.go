@@ -23,12 +23,14 @@ const (
 	// Between the thresholds, each application may hold a limited share of the memory of all open transactions. That
 	// share falls linearly from all to nothing: at 70 %, for example, an application that holds more than half is
 	// refused. So small applications continue while the largest waits.
-	fullForLargest, fullForAll = 65, 75
+	fullForLargest = 65
+	fullForAll     = 75
 	// reserveEvery is the minimum interval at which Refuse measures the memory.
 	reserveEvery = 50 * time.Millisecond
 	// watchEvery is the shortest pause between two rounds of Watch. After a garbage collection, Watch pauses at least
 	// collectionPause times as long as the collection took.
-	watchEvery, collectionPause = 500 * time.Millisecond, 5
+	watchEvery      = 500 * time.Millisecond
+	collectionPause = 5
 )
 
 // Reserve keeps a Store from outgrowing the memory limit of the process. When memory is nearly full, it refuses new
@@ -71,7 +73,9 @@ func (r *Reserve) Refuse(b *storage.Batch) error {
 	now := time.Now().UnixNano()
 	// If the next measurement is more than reserveEvery away, the clock was set back, perhaps by hours. Measure at once
 	// in that case, too.
-	if next := r.nextAsk.Load(); (now >= next || next-now > int64(reserveEvery)) && r.nextAsk.CompareAndSwap(next, now+int64(reserveEvery)) {
+	next := r.nextAsk.Load()
+	due := now >= next || next-now > int64(reserveEvery)
+	if due && r.nextAsk.CompareAndSwap(next, now+int64(reserveEvery)) {
 		r.measure()
 	}
 
@@ -81,7 +85,8 @@ func (r *Reserve) Refuse(b *storage.Batch) error {
 	}
 	application, its, all := r.store.held(b)
 	size := int64(sizeOf(b))
-	if part := (fullForAll - used) / (fullForAll - fullForLargest); float64(its+size) <= part*float64(all+size) {
+	allowedShare := (fullForAll - used) / (fullForAll - fullForLargest)
+	if float64(its+size) <= allowedShare*float64(all+size) {
 		return nil
 	}
 	return fmt.Errorf("%w: open transactions and their locks take %.0f %% of the %d MiB of memory that this server may use, %d MiB of it for the application %q: "+
@@ -97,7 +102,8 @@ func (r *Reserve) Usage() (percent float64, full bool) {
 // Watch forces garbage collections while the memory counts as full, until stop is closed. Only a collection shows that
 // memory was freed, and a server that refuses work allocates too little to trigger one.
 func (r *Reserve) Watch(stop <-chan struct{}) {
-	for pause := watchEvery; ; {
+	pause := watchEvery
+	for {
 		select {
 		case <-stop:
 			return
@@ -130,7 +136,8 @@ func (r *Reserve) measure() {
 
 	used := 0.0
 	if limit != math.MaxInt64 {
-		used = (float64(live) + float64(max(0, held-r.heldThen))) / float64(limit) * 100
+		growth := max(0, held-r.heldThen)
+		used = (float64(live) + float64(growth)) / float64(limit) * 100
 	}
 	r.used.Store(math.Float64bits(used))
 

@@ -37,7 +37,9 @@ func (s *Store) next(ctx context.Context, n *scan) error {
 			return nil
 		}
 		for t := range s.order.in(key) {
-			if id := t.state.Global.ID; id > n.after && storage.LaterID(n.latest, id) == n.latest {
+			id := t.state.Global.ID
+			predatesScan := storage.LaterID(n.latest, id) == n.latest
+			if id > n.after && predatesScan {
 				n.part = append(n.part, t.state)
 			}
 		}

@@ -59,15 +59,18 @@ func (s *Store) GroupsLocks() bool { return true }
 // acquireShared adds s to the holders of a shared lock on row. If the branch already holds the row in a different
 // group, its group becomes storage.SeveralGroups.
 func (l *lockTable) acquireShared(here *tableLocks, row string, s sharer) {
-	if i, held := here.sharers[row].find(s.branch); !held {
-		if here.sharers == nil {
-			here.sharers = make(map[string]sharers)
+	i, held := here.sharers[row].find(s.branch)
+	if held {
+		if own := &here.sharers[row][i]; own.group != s.group {
+			own.group = storage.SeveralGroups
 		}
-		here.sharers[row] = slices.Insert(here.sharers[row], i, s)
-		l.count++
-	} else if own := &here.sharers[row][i]; own.group != s.group {
-		own.group = storage.SeveralGroups
+		return
 	}
+	if here.sharers == nil {
+		here.sharers = make(map[string]sharers)
+	}
+	here.sharers[row] = slices.Insert(here.sharers[row], i, s)
+	l.count++
 }
 
 func (l *lockTable) releaseShared(here *tableLocks, row string, branch int64) {

@@ -45,8 +45,16 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 	if s.snapshot != nil {
 		return nil, ErrSnapshotTaken
 	}
-	n := &Snapshot{store: s, content: s.content, cohorts: s.tombstones.share(), notes: s.notes, lastID: s.lastID, clock: s.clock, between: runtime.Gosched}
-	n.idempotencyKeys = slices.Clone(s.idempotencyKeys.seconds)
+	n := &Snapshot{
+		store:           s,
+		content:         s.content,
+		cohorts:         s.tombstones.share(),
+		notes:           s.notes,
+		idempotencyKeys: slices.Clone(s.idempotencyKeys.seconds),
+		lastID:          s.lastID,
+		clock:           s.clock,
+		between:         runtime.Gosched,
+	}
 	s.snapshot = n
 	return n, nil
 }
@@ -110,7 +118,8 @@ func (n *Snapshot) list(i int) (states []*storage.State, found map[int64]*storag
 	n.store.mu.Lock()
 	defer n.store.mu.Unlock()
 	n.written[i] = true
-	found, n.found[i] = n.found[i], nil
+	found = n.found[i]
+	n.found[i] = nil
 	return states, found
 }
 
@@ -146,7 +155,8 @@ const (
 func (n *Snapshot) Write(w io.Writer) error {
 	out := bufio.NewWriterSize(w, 1<<16)
 	buf := []byte{snapshotVersion}
-	if len(n.notes)+len(n.idempotencyKeys) > 0 {
+	hasNotes := len(n.notes)+len(n.idempotencyKeys) > 0
+	if hasNotes {
 		buf[0] = snapshotVersionWithNotes
 	}
 	buf = binary.AppendVarint(buf, n.clock)
@@ -176,8 +186,9 @@ func (n *Snapshot) Write(w io.Writer) error {
 			return err
 		}
 	}
-	out.WriteByte(0)
-	if len(n.notes)+len(n.idempotencyKeys) > 0 {
+	out.WriteByte(0) // ends the list of cohorts
+
+	if hasNotes {
 		writeIdempotencyKeys(out, n.idempotencyKeys, n.between)
 		writeNotes(out, n.notes)
 	}
@@ -249,12 +260,8 @@ func readContent(r io.Reader) (*content, error) {
 	if err := <-restored; err != nil && in.err == nil {
 		return nil, err
 	}
-	for n := in.uvarint(); n > 0 && in.err == nil; n = in.uvarint() {
-		g := in.cohort(n)
-		c.tombstones.cohorts = append(c.tombstones.cohorts, g)
-		c.tombstones.count += g.count
-		c.tombstones.raise(len(c.tombstones.cohorts) - 1)
-	}
+
+	in.readCohorts(&c.tombstones)
 	if version == snapshotVersionWithNotes {
 		c.notes = in.notes(&c.idempotencyKeys)
 	}
@@ -271,9 +278,10 @@ func readContent(r io.Reader) (*content, error) {
 func (c *content) restoreAll(states <-chan []*storage.State) (err error) {
 	for part := range states {
 		for _, state := range part {
-			if err == nil {
-				err = c.restore(state)
+			if err != nil {
+				break // only drain the channel from now on
 			}
+			err = c.restore(state)
 		}
 	}
 	return err
@@ -282,7 +290,9 @@ func (c *content) restoreAll(states <-chan []*storage.State) (err error) {
 // restore validates a live transaction from a snapshot, and adds it with its locks and index entries.
 func (c *content) restore(state *storage.State) error {
 	other, id := c.find(state.XID)
-	if id == 0 || id != state.Global.ID || other != nil || state.Finished() || state.Revision == 0 {
+	validID := id != 0 && id == state.Global.ID
+	duplicate := other != nil
+	if !validID || duplicate || state.Finished() || state.Revision == 0 {
 		return fmt.Errorf("%w: %q with id %d at revision %d is no live transaction", ErrBadSnapshot, state.XID, state.Global.ID, state.Revision)
 	}
 	t := &txn{state: state}
@@ -351,7 +361,8 @@ const fillAtOnce = 1 << 20
 func (r *reader) fill(n uint64) bool {
 	r.buf = r.buf[:0]
 	for n > 0 {
-		at, piece := len(r.buf), int(min(n, fillAtOnce))
+		at := len(r.buf)
+		piece := int(min(n, fillAtOnce))
 		r.buf = slices.Grow(r.buf, piece)[:at+piece]
 		if _, err := io.ReadFull(r.in, r.buf[at:]); err != nil {
 			r.fail(err)
@@ -362,8 +373,12 @@ func (r *reader) fill(n uint64) bool {
 	return true
 }
 
+// text reads a string that is preceded by its length.
 func (r *reader) text() string {
-	if r.err != nil || !r.fill(r.uvarint()) {
+	if r.err != nil {
+		return ""
+	}
+	if !r.fill(r.uvarint()) {
 		return ""
 	}
 	return string(r.buf)
@@ -373,8 +388,12 @@ func (r *reader) text() string {
 func (r *reader) states(to chan<- []*storage.State) {
 	defer close(to)
 	var part []*storage.State
-	for n := r.uvarint(); n > 0 && r.err == nil; n = r.uvarint() {
-		state := r.state(n)
+	for {
+		size := r.uvarint()
+		if size == 0 || r.err != nil {
+			break
+		}
+		state := r.state(size)
 		if r.err != nil {
 			return
 		}
@@ -399,9 +418,27 @@ func (r *reader) state(n uint64) *storage.State {
 	return state
 }
 
+// readCohorts decodes the list of cohorts, and adds them to stones.
+func (r *reader) readCohorts(stones *tombstones) {
+	for {
+		count := r.uvarint()
+		if count == 0 || r.err != nil {
+			return
+		}
+		g := r.cohort(count)
+		stones.cohorts = append(stones.cohorts, g)
+		stones.count += g.count
+		stones.raise(len(stones.cohorts) - 1)
+	}
+}
+
+// cohort decodes a cohort of n tombstones.
 func (r *reader) cohort(n uint64) *cohort {
 	g := newCohort(r.varint())
-	for ; n > 0 && r.err == nil; n-- {
+	if r.err != nil {
+		return g
+	}
+	for range n {
 		id := int64(r.uvarint())
 		outcome := protocol.GlobalStatus(r.byte())
 		if r.err != nil {

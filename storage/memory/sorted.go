@@ -21,7 +21,9 @@ type sortedSet struct {
 // locate returns the position of the lowest number that is at least n. If there is none, it returns the end of the last
 // run. s.runs must not be empty.
 func (s *sortedSet) locate(n int64) (run, index int) {
-	run, _ = slices.BinarySearchFunc(s.runs[:len(s.runs)-1], n, func(r []int64, n int64) int { return cmp.Compare(r[len(r)-1], n) })
+	// Find the first run whose last number is at least n. The last run is the fallback, and may be empty.
+	compareLast := func(r []int64, n int64) int { return cmp.Compare(r[len(r)-1], n) }
+	run, _ = slices.BinarySearchFunc(s.runs[:len(s.runs)-1], n, compareLast)
 	index, _ = slices.BinarySearch(s.runs[run], n)
 	return run, index
 }

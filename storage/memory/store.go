@@ -55,11 +55,11 @@ func (s *Store) applied(b *storage.Batch, then func()) error {
 	if s.closed {
 		return storage.ErrClosed
 	}
-	err := s.count(s.apply(b, s.finished))
-	if err == nil {
-		then()
+	if err := s.count(s.apply(b, s.finished)); err != nil {
+		return err
 	}
-	return err
+	then()
+	return nil
 }
 
 // Submit implements storage.Store.
@@ -96,7 +96,8 @@ func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
 		s.mu.Lock()
 		s.prefetch(batches[:n])
 		for i, b := range batches[:n] {
-			if step == nil || !isNotes(b) || b.Revision == 0 {
+			belongsToRefusedStep := step != nil && isNotes(b) && b.Revision != 0
+			if !belongsToRefusedStep {
 				step = s.count(s.apply(b, s.finished))
 			}
 			errs[i] = step
@@ -124,14 +125,16 @@ func (s *Store) Check(b *storage.Batch) error {
 // store's mutex.
 func (s *Store) prepare(b *storage.Batch) {
 	for i := range b.Add {
-		if branch := &b.Add[i]; branch.Locked && len(branch.LockKey) >= bulkKey {
-			s.mu.RLock()
-			locks := &s.content.locks
-			bulk := locks.isBulk(branch)
-			s.mu.RUnlock()
-			if bulk {
-				_, _ = locks.bulkOf(branch) // a malformed lock key is refused later
-			}
+		branch := &b.Add[i]
+		if !branch.Locked || len(branch.LockKey) < bulkKey {
+			continue
+		}
+		s.mu.RLock()
+		locks := &s.content.locks
+		isBulk := locks.isBulk(branch)
+		s.mu.RUnlock()
+		if isBulk {
+			_, _ = locks.bulkOf(branch) // a malformed lock key is refused later
 		}
 	}
 }
@@ -175,8 +178,11 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	n := scan{after: max(after, 0)}
 	for {
-		if err := s.next(ctx, &n); err != nil || len(n.part) == 0 {
+		if err := s.next(ctx, &n); err != nil {
 			return err
+		}
+		if len(n.part) == 0 {
+			return nil
 		}
 		for _, state := range n.part {
 			if !f(*state) {

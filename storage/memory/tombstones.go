@@ -31,22 +31,24 @@ type tombstones struct {
 }
 
 func (t *tombstones) add(id int64, stone storage.Tombstone) {
-	expiresAt := (stone.ExpiresAt + cohortMillis - 1) / cohortMillis * cohortMillis
-	i := len(t.cohorts)
-	for i > 0 && t.cohorts[i-1].expiresAt > expiresAt {
+	expiresAt := (stone.ExpiresAt + cohortMillis - 1) / cohortMillis * cohortMillis // rounded up
+
+	// Find the last cohort that does not expire later, and insert a new cohort after it if it is not suitable.
+	i := len(t.cohorts) - 1
+	for i >= 0 && t.cohorts[i].expiresAt > expiresAt {
 		i--
 	}
-	if i == 0 || t.cohorts[i-1].expiresAt != expiresAt || t.cohorts[i-1].count == cohortCap {
-		t.cohorts = append(t.cohorts, nil)
-		copy(t.cohorts[i+1:], t.cohorts[i:])
-		t.cohorts[i] = newCohort(expiresAt)
+	suitable := i >= 0 && t.cohorts[i].expiresAt == expiresAt && t.cohorts[i].count != cohortCap
+	if !suitable {
 		i++
+		t.cohorts = slices.Insert(t.cohorts, i, newCohort(expiresAt))
 	}
-	if t.cohorts[i-1].shared {
-		t.cohorts[i-1] = t.cohorts[i-1].clone()
+
+	if t.cohorts[i].shared {
+		t.cohorts[i] = t.cohorts[i].clone()
 	}
-	t.cohorts[i-1].add(id, stone.Outcome)
-	t.raise(i - 1)
+	t.cohorts[i].add(id, stone.Outcome)
+	t.raise(i)
 	t.count++
 	if t.count > t.cap {
 		t.drop(t.oldest())
@@ -93,7 +95,9 @@ func (t *tombstones) drop(i int) {
 // first: after the retention time has been shortened, the newest tombstones expire first.
 func (t *tombstones) oldest() (first int) {
 	for i, g := range t.cohorts {
-		if latest := t.cohorts[first].latest; g.latest != latest && storage.LaterID(g.latest, latest) == latest {
+		latest := t.cohorts[first].latest
+		isOlder := g.latest != latest && storage.LaterID(g.latest, latest) == latest
+		if isOlder {
 			first = i
 		}
 	}
@@ -173,14 +177,16 @@ func (g *cohort) add(id int64, outcome protocol.GlobalStatus) {
 	if g.count == 0 || id < g.minID {
 		g.minID = id
 	}
-	g.maxID, g.latest = max(g.maxID, id), storage.LaterID(g.latest, id)
+	g.maxID = max(g.maxID, id)
+	g.latest = storage.LaterID(g.latest, id)
 	g.count++
 	g.set(id, outcome)
 }
 
 func (g *cohort) set(id int64, outcome protocol.GlobalStatus) {
 	i := g.slot(id)
-	g.ids[i], g.outcomes[i] = id, outcome
+	g.ids[i] = id
+	g.outcomes[i] = outcome
 }
 
 func (g *cohort) clone() *cohort {

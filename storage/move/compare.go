@@ -34,10 +34,13 @@ func (c *copier) compare(ctx context.Context) error {
 		return err
 	}
 	to, err := c.to.LastID(ctx)
-	if err == nil && storage.LaterID(to, from) != to {
-		err = fmt.Errorf("%w: the latest id is %d, at the source %d", ErrDiffers, to, from)
+	if err != nil {
+		return err
 	}
-	return err
+	if storage.LaterID(to, from) != to {
+		return fmt.Errorf("%w: the latest id is %d, at the source %d", ErrDiffers, to, from)
+	}
+	return nil
 }
 
 // scan iterates over the transactions of a store in the order of their ids. If the scan fails, the last element carries
@@ -74,23 +77,27 @@ func (c *copier) compareTransactions(ctx context.Context) error {
 		case t.Global.ID < s.Global.ID:
 			return c.surplus(t)
 		}
-		if to, lacks := c.to.Movable.(storage.Keeper); lacks {
-			kept := to.Kept(*s)
+		if keeper, dropsFields := c.to.Movable.(storage.Keeper); dropsFields {
+			kept := keeper.Kept(*s)
 			s = &kept
 		}
-		a, b = storage.AppendState(a[:0], s), storage.AppendState(b[:0], t)
+		a = storage.AppendState(a[:0], s)
+		b = storage.AppendState(b[:0], t)
 		if !bytes.Equal(a, b) {
 			return fmt.Errorf("%w: transaction %s: at the source %+v, at the destination %+v", ErrDiffers, s.XID, redacted(s), redacted(t))
 		}
 		c.Progress.add(1)
 	}
-	if t, err, more := next(); more {
-		if err != nil {
-			return err
-		}
-		return c.surplus(t)
+
+	// The source has no more transactions, so the destination must have none either.
+	extra, err, more := next()
+	if !more {
+		return nil
 	}
-	return nil
+	if err != nil {
+		return err
+	}
+	return c.surplus(extra)
 }
 
 // redacted returns a copy of s without database credentials, for use in error messages.
@@ -138,8 +145,11 @@ func (c *copier) compareLocks(ctx context.Context) error {
 		return err
 	}
 	to, err := locksOf(ctx, c.to)
-	if err != nil || from == to {
+	if err != nil {
 		return err
+	}
+	if from == to {
+		return nil
 	}
 	return errors.Join(fmt.Errorf("%w: %d rows are locked at the source, %d at the destination, or by others", ErrDiffers, from.count, to.count),
 		c.findLock(ctx))
@@ -191,9 +201,12 @@ func (c *copier) compareOutcomes(ctx context.Context) error {
 	}
 	var differs error
 	err = c.from.outcomes(ctx, nil, func(g storage.Outcome) bool {
+		if g.ExpiresAt <= c.Now {
+			return differs == nil
+		}
 		t, found := there[g.ID]
 		// The expiry times need not be equal: an earlier attempt may have copied the outcome as it was at that time.
-		if g.ExpiresAt > c.Now && (!found || t.Outcome != g.Outcome || t.ExpiresAt < g.ExpiresAt) {
+		if !found || t.Outcome != g.Outcome || t.ExpiresAt < g.ExpiresAt {
 			differs = fmt.Errorf("%w: transaction %d ended as %s (known until %d), at the destination as %s (%d)",
 				ErrDiffers, g.ID, g.Outcome, g.ExpiresAt, t.Outcome, t.ExpiresAt)
 		}

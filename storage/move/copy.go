@@ -59,7 +59,11 @@ func Copy(ctx context.Context, from, to storage.Movable, o Options) (Content, er
 	if o.Progress == nil {
 		o.Progress = new(Progress)
 	}
-	c := &copier{from: &retryingStore{from, "source", o.Patience, o.Progress}, to: &retryingStore{to, "destination", o.Patience, o.Progress}, Options: o}
+	c := &copier{
+		Options: o,
+		from:    &retryingStore{from, "source", o.Patience, o.Progress},
+		to:      &retryingStore{to, "destination", o.Patience, o.Progress},
+	}
 	content, err := c.run(ctx)
 	if err != nil {
 		return content, fmt.Errorf("%s: %w", o.Progress.stage(), err)
@@ -148,8 +152,11 @@ func (c *copier) checkSharedLocks(ctx context.Context) (refused error) {
 	if shares && groups {
 		return nil
 	}
+	unsupported := func(b storage.Branch) bool {
+		return (b.Shared > 0 && !shares) || (b.Groups != "" && !groups)
+	}
 	err := c.from.Scan(ctx, 0, func(s storage.State) bool {
-		if slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return b.Shared > 0 && !shares || b.Groups != "" && !groups }) {
+		if slices.ContainsFunc(s.Branches, unsupported) {
 			refused = storage.Unfit("transaction " + s.XID + " has debited a counter, and the destination cannot keep shared " +
 				"row locks: start a server on the source, let such transactions end, and copy again")
 		}
@@ -178,25 +185,28 @@ func (c *copier) markUnfinished(ctx context.Context) error {
 			return fmt.Errorf("%w: it holds an unfinished copy of %s, not of %s; finish that one, or empty it", ErrNotEmpty, m.Key, c.Source)
 		}
 	}
+
+	resuming := len(marks) > 0
 	present := make(map[int64]struct{})
 	err = c.to.Scan(ctx, 0, func(s storage.State) bool {
 		present[s.Global.ID] = struct{}{}
-		return len(marks) > 0
+		return resuming // otherwise one transaction is enough to show that the destination is not empty
 	})
 	if err != nil {
 		return err
 	}
-	if len(marks) == 0 {
-		for id := range present {
-			return fmt.Errorf("%w: it has transactions (for instance %d) that are not from an interrupted copy of %s; choose another store, or empty this one", ErrNotEmpty, id, c.Source)
-		}
-		if err := noLocks(ctx, c.to); err != nil {
-			return err
-		}
-		return c.to.PutNote(ctx, storage.Note{Kind: storage.NoteMove, Key: c.Source, Value: "begun"})
+	if resuming {
+		c.present = present
+		return nil
 	}
-	c.present = present
-	return nil
+
+	for id := range present { // present has at most one id here
+		return fmt.Errorf("%w: it has transactions (for instance %d) that are not from an interrupted copy of %s; choose another store, or empty this one", ErrNotEmpty, id, c.Source)
+	}
+	if err := noLocks(ctx, c.to); err != nil {
+		return err
+	}
+	return c.to.PutNote(ctx, storage.Note{Kind: storage.NoteMove, Key: c.Source, Value: "begun"})
 }
 
 // noLocks returns ErrNotEmpty if the destination has row locks. They may belong to a transaction that another program
@@ -213,8 +223,11 @@ func noLocks(ctx context.Context, store *retryingStore) (held error) {
 // coordinator may use such a store.
 func Unfinished(ctx context.Context, store storage.Movable) error {
 	marks, err := store.Notes(ctx, storage.NoteMove)
-	if err != nil || len(marks) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(marks) == 0 {
+		return nil
 	}
 	return fmt.Errorf("%w of %s: some of its transactions may be missing; run the same copy again, or empty the store", ErrUnfinished, marks[0].Key)
 }
@@ -286,25 +299,36 @@ func (c *copier) withdrawTokens(ctx context.Context) error {
 	}
 	valid, err1 := c.from.Notes(ctx, storage.NoteToken)
 	there, err2 := c.to.Notes(ctx, storage.NoteToken)
-	err := errors.Join(err1, err2)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
 	for _, n := range there {
-		if err == nil && !slices.Contains(valid, n) {
-			err = c.to.PutNote(ctx, storage.Note{Kind: n.Kind, Key: n.Key})
+		if slices.Contains(valid, n) {
+			continue
+		}
+		if err := c.to.PutNote(ctx, storage.Note{Kind: n.Kind, Key: n.Key}); err != nil { // an empty value deletes the note
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // lastID raises the destination's last id to the source's. Otherwise the destination could reuse the id of a
 // transaction or branch that no longer exists.
 func (c *copier) lastID(ctx context.Context) error {
 	last, err := c.from.LastID(ctx)
-	if err != nil || last == 0 {
+	if err != nil {
 		return err
 	}
+	if last == 0 {
+		return nil
+	}
 	there, err := c.to.LastID(ctx)
-	if err != nil || storage.LaterID(there, last) == there {
+	if err != nil {
 		return err
+	}
+	if storage.LaterID(there, last) == there {
+		return nil // the destination's id is already at least as late
 	}
 	return c.to.Apply(ctx, storage.Used(last))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/sleep"
@@ -46,7 +45,8 @@ func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) er
 			furthest = n
 		}
 	}
-	for waits := false; ; waits = true {
+	waits := false
+	for {
 		err := try(heard)
 		passes := isTransient(err)
 		if waits && !passes {
@@ -59,6 +59,7 @@ func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) er
 			return fmt.Errorf("the %s has not answered for %v; run the same command again when it does: %w", p.name, took.Round(time.Second), err)
 		}
 		p.progress.wait(p.name, err.Error())
+		waits = true
 		if sleep.For(ctx, rest) != nil {
 			return errors.Join(err, ctx.Err())
 		}
@@ -67,9 +68,10 @@ func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) er
 
 // isTransient reports whether a retry may succeed after err.
 func isTransient(err error) bool {
-	is := func(cause error) bool { return errors.Is(err, cause) }
-	return slices.ContainsFunc([]error{storage.ErrUnavailable, storage.ErrUnknown, context.DeadlineExceeded}, is) &&
-		!slices.ContainsFunc([]error{storage.ErrDamaged, storage.ErrLasting}, is)
+	if errors.Is(err, storage.ErrDamaged) || errors.Is(err, storage.ErrLasting) {
+		return false
+	}
+	return errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // Apply implements storage.Store for Batches that write a whole transaction or outcome. After an attempt with an
@@ -82,7 +84,9 @@ func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
 		if unknown && errors.Is(err, storage.ErrMoved) {
 			return nil
 		}
-		unknown = unknown || errors.Is(err, storage.ErrUnknown)
+		if errors.Is(err, storage.ErrUnknown) {
+			unknown = true
+		}
 		return err
 	})
 }
@@ -107,7 +111,10 @@ func (p *retryingStore) CheckLocks(ctx context.Context, xid string, rows []stora
 
 // LastID implements storage.Store.
 func (p *retryingStore) LastID(ctx context.Context) (last int64, err error) {
-	err = p.retry(ctx, func() error { last, err = p.Movable.LastID(ctx); return err })
+	err = p.retry(ctx, func() error {
+		last, err = p.Movable.LastID(ctx)
+		return err
+	})
 	return last, err
 }
 
@@ -118,13 +125,19 @@ func (p *retryingStore) PutNote(ctx context.Context, n storage.Note) error {
 
 // Notes implements storage.Movable.
 func (p *retryingStore) Notes(ctx context.Context, kind string) (notes []storage.Note, err error) {
-	err = p.retry(ctx, func() error { notes, err = p.Movable.Notes(ctx, kind); return err })
+	err = p.retry(ctx, func() error {
+		notes, err = p.Movable.Notes(ctx, kind)
+		return err
+	})
 	return notes, err
 }
 
 // Others implements storage.Movable.
 func (p *retryingStore) Others(ctx context.Context) (nodes []storage.Node, err error) {
-	err = p.retry(ctx, func() error { nodes, err = p.Movable.Others(ctx); return err })
+	err = p.retry(ctx, func() error {
+		nodes, err = p.Movable.Others(ctx)
+		return err
+	})
 	return nodes, err
 }
 

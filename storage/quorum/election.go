@@ -24,7 +24,8 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 	at = followed + n.config.Timeout
 	// A busy node may process the leader's last messages after it has seen the disconnect. But if messages still arrive
 	// more than half a timeout later, the leader is alive, and the disconnect is ignored.
-	if p.disconnectedAt > 0 && followed <= p.disconnectedAt+electionTicks/2*n.tick() {
+	disconnected := p.disconnectedAt > 0 && followed <= p.disconnectedAt+electionTicks/2*n.tick()
+	if disconnected {
 		at = max(p.until, p.disconnectedAt)
 	}
 	at = max(at, p.nextCampaign)

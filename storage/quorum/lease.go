@@ -137,7 +137,8 @@ func (n *Node) Silent() (ids []uint64) {
 	}
 	members := &n.applied.Members
 	for _, id := range slices.Concat(members.Voters, members.VotersOutgoing, members.Learners) {
-		if id != n.config.ID && n.now-max(n.leaderSince, n.promises.acked[id]) > silentAfter*n.config.Timeout {
+		lastHeard := max(n.leaderSince, n.promises.acked[id])
+		if id != n.config.ID && n.now-lastHeard > silentAfter*n.config.Timeout {
 			ids = append(ids, id)
 		}
 	}

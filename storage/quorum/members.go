@@ -40,10 +40,17 @@ func (n *Node) confChangePending() bool {
 // change. Until then this leader must not be stopped, because the other voters might still need the votes of nodes that
 // have left.
 func (n *Node) Settled() bool {
-	away := n.Silent()
-	return !n.confChangePending() && !slices.ContainsFunc(n.applied.Members.Voters, func(id uint64) bool {
-		return id != n.config.ID && n.promises.acked[id] <= n.changed && !slices.Contains(away, id)
-	})
+	if n.confChangePending() {
+		return false
+	}
+	silent := n.Silent()
+	for _, id := range n.applied.Members.Voters {
+		knowsChange := id == n.config.ID || n.promises.acked[id] > n.changed
+		if !knowsChange && !slices.Contains(silent, id) {
+			return false
+		}
+	}
+	return true
 }
 
 // applyChange applies a committed membership change and publishes the new members.

@@ -131,7 +131,8 @@ func Open(config Config) (node *Node, err error) {
 	}
 
 	defer func() {
-		if n.failOnPanic(recover()); n.failed != nil {
+		n.failOnPanic(recover())
+		if n.failed != nil {
 			node = nil
 			err = n.failed
 		}
@@ -196,7 +197,9 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		}
 		_ = n.raw.ForgetLeader() // The promise has expired, but Raft counts ticks and might refuse the vote a little longer.
 	}
-	if toLeader(m.Type) && n.isLeader && m.Term == n.status.Term && m.Echo > n.promises.acked[m.From] {
+
+	isResponseToThisLeader := toLeader(m.Type) && n.isLeader && m.Term == n.status.Term
+	if isResponseToThisLeader && m.Echo > n.promises.acked[m.From] {
 		n.promises.acked[m.From] = m.Echo
 	}
 	if m.Type == raftpb.MsgHeartbeatResp && m.Term == n.state.Term {
@@ -207,7 +210,10 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		}
 		n.answered = append(n.answered, m.From)
 	}
-	if last := n.config.Journal.Last(); m.Type == raftpb.MsgHeartbeat && m.Term >= n.state.Term && m.Commit > last {
+
+	last := n.config.Journal.Last()
+	isCurrentHeartbeat := m.Type == raftpb.MsgHeartbeat && m.Term >= n.state.Term
+	if isCurrentHeartbeat && m.Commit > last {
 		// The commit index in a heartbeat never exceeds the entries that this node has acknowledged, so this node has
 		// lost entries.
 		n.failed = fmt.Errorf("%w: it ends with entry %d, and this node has acknowledged entry %d: its files are an old copy, or some were lost",
@@ -220,7 +226,9 @@ func (n *Node) Receive(m Message, now time.Duration) {
 	}
 
 	_ = n.raw.Step(m.Message) // Step only fails for responses from nodes that are no longer members.
-	if status := n.raw.BasicStatus(); FromLeader(m.Type) && status.Lead == m.From && status.Term == m.Term {
+	status := n.raw.BasicStatus()
+	acceptedFromLeader := FromLeader(m.Type) && status.Lead == m.From && status.Term == m.Term
+	if acceptedFromLeader {
 		n.extendPromise(&m)
 	}
 }
@@ -314,7 +322,8 @@ func (n *Node) tick() time.Duration { return n.config.Timeout / electionTicks }
 // to other nodes.
 func (n *Node) Turn(now time.Duration) (err error) {
 	defer func() {
-		if n.failOnPanic(recover()); n.failed != nil {
+		n.failOnPanic(recover())
+		if n.failed != nil {
 			err = n.failed
 		}
 	}()
@@ -323,14 +332,7 @@ func (n *Node) Turn(now time.Duration) (err error) {
 	}
 	n.now = max(n.now, now)
 	n.answered = n.answered[:0]
-	for i := 0; n.now >= n.ticked+n.tick(); i++ {
-		n.ticked += n.tick()
-		if i >= maxTicks {
-			n.ticked = n.now
-			break
-		}
-		n.raw.Tick()
-	}
+	n.catchUpTicks()
 	n.maybeCampaign()
 	if n.isLeader && n.transferredTerm == n.status.Term {
 		n.leaveTerm()
@@ -346,6 +348,18 @@ func (n *Node) Turn(now time.Duration) (err error) {
 		return n.persistCommit(n.state.Commit) // The node is idle, so no other write will store the commit index.
 	}
 	return nil
+}
+
+// catchUpTicks runs the Raft ticks that are due at n.now. After a stall it runs at most maxTicks, and skips the rest.
+func (n *Node) catchUpTicks() {
+	for i := 0; n.now >= n.ticked+n.tick(); i++ {
+		if i >= maxTicks {
+			n.ticked = n.now
+			return
+		}
+		n.ticked += n.tick()
+		n.raw.Tick()
+	}
 }
 
 // Stop persists the commit index, and must be the last call. After a restart the node applies the same entries, even if
@@ -419,7 +433,8 @@ func (n *Node) write(ready *raft.Ready) error {
 		if err := n.config.Journal.Reset(n.state, base); err != nil {
 			return err
 		}
-		n.snapshot, n.applied = base, base
+		n.snapshot = base
+		n.applied = base
 		n.publishStatus()
 	}
 	if len(ready.Entries) > 0 || ready.MustSync {
@@ -443,7 +458,8 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 	first := 0 // the first entry not yet passed to the World
 	for i := range entries {
 		e := &entries[i]
-		n.applied.Index, n.applied.Term = e.Index, e.Term
+		n.applied.Index = e.Index
+		n.applied.Term = e.Term
 		if e.Type == raftpb.EntryNormal && len(e.Data) > 0 {
 			continue
 		}
@@ -451,12 +467,14 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 			n.config.World.Apply(entries[first:i])
 		}
 		first = i + 1
+
+		leadsEntryTerm := n.isLeader && e.Term == n.status.Term && n.transferredTerm != e.Term
 		switch {
 		case e.Type == raftpb.EntryConfChangeV2:
 			if err := n.applyChange(e); err != nil {
 				return err
 			}
-		case n.isLeader && e.Term == n.status.Term && n.status.Leads == nil && n.transferredTerm != e.Term:
+		case leadsEntryTerm && n.status.Leads == nil:
 			// This is the first entry of this leader's term, so all earlier committed entries are applied, and the
 			// leadership can begin.
 			n.status.Leads = &Leadership{Term: e.Term}

@@ -120,15 +120,7 @@ func (m *member) start() {
 	m.applied, m.values = m.snapshot.applied, clone(m.snapshot.values)
 	m.standing = Standing{}
 	m.proposed = nil
-	var err error
-	m.log, err = journal.Open(m.disk, journal.Options{SegmentBytes: 2048, CacheBytes: 512})
-	if err == nil && m.id <= uint64(m.world.begun) && m.log.Last() == 0 && m.snapshot.base.Index == 0 {
-		err = m.log.Reset(raftpb.HardState{Term: 1}, journal.Base{Index: 1, Term: 1, Members: m.world.founders()})
-	}
-	if err == nil {
-		m.applied = max(m.applied, m.log.Base().Index)
-		m.node, err = Open(Config{ID: m.id, Timeout: simTimeout, Journal: m.log, Snapshot: m.snapshot.base, World: m, Now: m.clock()})
-	}
+	err := m.open()
 	switch {
 	case errors.Is(err, errDisk):
 		m.crash()
@@ -137,6 +129,23 @@ func (m *member) start() {
 	default:
 		m.turn()
 	}
+}
+
+// open opens the member's journal and its node. It initializes the empty log of a founding voter.
+func (m *member) open() (err error) {
+	m.log, err = journal.Open(m.disk, journal.Options{SegmentBytes: 2048, CacheBytes: 512})
+	if err != nil {
+		return err
+	}
+	isFounder := m.id <= uint64(m.world.begun)
+	if isFounder && m.log.Last() == 0 && m.snapshot.base.Index == 0 {
+		if err := m.log.Reset(raftpb.HardState{Term: 1}, journal.Base{Index: 1, Term: 1, Members: m.world.founders()}); err != nil {
+			return err
+		}
+	}
+	m.applied = max(m.applied, m.log.Base().Index)
+	m.node, err = Open(Config{ID: m.id, Timeout: simTimeout, Journal: m.log, Snapshot: m.snapshot.base, World: m, Now: m.clock()})
+	return err
 }
 
 func clone(values map[uint64]bool) map[uint64]bool {

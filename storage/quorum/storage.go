@@ -21,11 +21,16 @@ var _ raft.Storage = (*logStorage)(nil)
 // completes the reset.
 func StartingPoint(log *journal.Journal, snapshot journal.Base) (journal.Base, error) {
 	if snapshot.Index == 0 {
-		if base := log.Base(); base.Index > Beginning || base.Index > 0 && len(base.Members.Voters) == 0 {
+		base := log.Base()
+		// Without a snapshot, the log must be complete, and only its base can name the first members.
+		lacksEntries := base.Index > Beginning
+		lacksMembers := base.Index > 0 && len(base.Members.Voters) == 0
+		if lacksEntries || lacksMembers {
 			return base, fmt.Errorf("%w: it begins after entry %d, and there is no snapshot of the earlier entries", journal.ErrDamaged, base.Index)
 		}
-		return log.Base(), nil
+		return base, nil
 	}
+
 	term, err := log.Term(snapshot.Index)
 	if err == nil && term == snapshot.Term {
 		return snapshot, nil
@@ -53,7 +58,8 @@ func (s *logStorage) InitialState() (raftpb.HardState, raftpb.ConfState, error) 
 func (s *logStorage) Entries(lo, hi, limit uint64) ([]raftpb.Entry, error) {
 	entries, err := s.config.Journal.Entries(lo, hi, limit)
 	if err != nil && err != raft.ErrCompacted {
-		s.failed, err = err, raft.ErrUnavailable
+		s.failed = err
+		return entries, raft.ErrUnavailable
 	}
 	return entries, err
 }
@@ -103,10 +109,10 @@ func (n *Node) failOnPanic(cause any) {
 		// Keep an earlier error. After a disk error, the library panics without knowing the cause.
 		return
 	}
-	contradiction, ofRaft := cause.(contradiction)
-	if !ofRaft {
+	message, fromRaft := cause.(contradiction)
+	if !fromRaft {
 		panic(cause)
 	}
 	n.failed = fmt.Errorf("the leader's log contradicts what was decided here (%s): were most other nodes given older copies of their directories? "+
-		"Give them the latest ones back", string(contradiction))
+		"Give them the latest ones back", string(message))
 }

@@ -46,8 +46,11 @@ func (a *blocks) Put(ctx context.Context, b *archive.Block) error {
 func (a *blocks) List(ctx context.Context, r archive.Range) (list []archive.Block, err error) {
 	err = a.server.withRetry(ctx, func(c *goredis.Client) error {
 		list, err = a.readIndex(ctx, c, r)
-		if err != nil || r.Term == 0 || len(list) == 0 {
+		if err != nil {
 			return err
+		}
+		if r.Term == 0 || len(list) == 0 {
+			return nil // no filters are needed
 		}
 		fields := make([]string, len(list))
 		for i := range list {
@@ -63,17 +66,21 @@ func (a *blocks) List(ctx context.Context, r archive.Range) (list []archive.Bloc
 	return list, err
 }
 
+// readIndex returns the metadata of up to r.Limit blocks in the range r, highest id first.
 func (a *blocks) readIndex(ctx context.Context, c *goredis.Client, r archive.Range) (list []archive.Block, err error) {
-	for before := member(r.Before); ; {
+	before := member(r.Before)
+	for {
 		entries, err := c.ZRangeArgs(ctx, goredis.ZRangeArgs{
 			Key: a.index, ByLex: true, Rev: true, Start: "(" + before, Stop: "-", Count: int64(r.Limit),
 		}).Result()
 		if err != nil {
 			return nil, err
 		}
-		for _, before = range entries {
+		for _, entry := range entries {
+			before = entry // the next page continues below this entry
 			var b archive.Block
-			if _, err := fmt.Sscanf(before, "%d %d %d %d", &b.ID, &b.First, &b.Class, &b.Bytes); err == nil && b.First <= r.Until {
+			_, err := fmt.Sscanf(entry, "%d %d %d %d", &b.ID, &b.First, &b.Class, &b.Bytes)
+			if err == nil && b.First <= r.Until {
 				list = append(list, b)
 			}
 		}

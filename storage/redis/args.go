@@ -12,6 +12,15 @@ type packedArgs struct {
 	n   uint32
 }
 
+// These are MessagePack's type markers for strings and arrays.
+const (
+	msgpackFixStr  = 0xa0 // the low five bits hold the length
+	msgpackStr8    = 0xd9
+	msgpackStr16   = 0xda
+	msgpackStr32   = 0xdb
+	msgpackArray32 = 0xdd
+)
+
 // newWords returns an empty array, with room for the header that packed fills in.
 func newWords() packedArgs { return packedArgs{buf: make([]byte, 5, 1500)} }
 
@@ -23,13 +32,13 @@ func (w *packedArgs) add(parts ...string) {
 	}
 	switch {
 	case size < 32:
-		w.buf = append(w.buf, 0xa0|byte(size))
+		w.buf = append(w.buf, msgpackFixStr|byte(size))
 	case size < 1<<8:
-		w.buf = append(w.buf, 0xd9, byte(size))
+		w.buf = append(w.buf, msgpackStr8, byte(size))
 	case size < 1<<16:
-		w.buf = binary.BigEndian.AppendUint16(append(w.buf, 0xda), uint16(size))
+		w.buf = binary.BigEndian.AppendUint16(append(w.buf, msgpackStr16), uint16(size))
 	default: // the protocol's strings are far shorter than 2^32
-		w.buf = binary.BigEndian.AppendUint32(append(w.buf, 0xdb), uint32(size))
+		w.buf = binary.BigEndian.AppendUint32(append(w.buf, msgpackStr32), uint32(size))
 	}
 	for _, part := range parts {
 		w.buf = append(w.buf, part...)
@@ -42,7 +51,7 @@ func (w *packedArgs) number(n int) { w.add(strconv.Itoa(n)) }
 
 // packed fills in the array's header and returns the encoded array.
 func (w *packedArgs) packed() []byte {
-	w.buf[0] = 0xdd
+	w.buf[0] = msgpackArray32
 	binary.BigEndian.PutUint32(w.buf[1:], w.n)
 	return w.buf
 }

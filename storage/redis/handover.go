@@ -53,15 +53,18 @@ func (s *Store) whileLast(f func(ctx context.Context) (more bool, err error)) (l
 		}
 		return f(ctx)
 	}
-	for more := true; more; {
-		more, err = page()
+	for {
+		more, err := page()
 		if errors.Is(err, errNotLast) || errors.Is(err, ErrLeaseLost) {
 			return false, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return false, err
 		}
+		if !more {
+			return true, nil
+		}
 	}
-	return true, nil
 }
 
 // handOver prepares the store for a Java coordinator: it converts all transactions to Seata's form, and builds Seata's
@@ -70,14 +73,26 @@ func (s *Store) handOver() error {
 	if n := s.Stats().Globals; n > scanPage {
 		s.cfg.Logger.Info("writing the transactions in Seata's form for a Java coordinator, because this is the last server; killing it meanwhile loses none", "transactions", n)
 	}
-	if last, err := s.expandAll(); err != nil || !last {
+
+	last, err := s.expandAll()
+	if err != nil {
 		return err
 	}
-	if last, err := s.whileLast(s.removeLists); err != nil || !last {
+	if !last {
+		return nil
+	}
+
+	last, err = s.whileLast(s.removeLists)
+	if err != nil {
 		return err
 	}
+	if !last {
+		return nil
+	}
+
+	// Build the lists, page by page.
 	after := ""
-	_, err := s.whileLast(func(ctx context.Context) (more bool, err error) {
+	_, err = s.whileLast(func(ctx context.Context) (more bool, err error) {
 		reply, err := s.server.eval(ctx, handoverScript, s.keys.live(), s.planner.lease, s.planner.token, s.keys.prefix, after, strconv.Itoa(scanPage))
 		if err != nil {
 			return false, err
@@ -132,7 +147,7 @@ func (s *Store) list(ctx context.Context, x string) error {
 
 // takeUpList adopts the transactions in one of Seata's status lists, page by page, and returns their number.
 func (s *Store) takeUpList(ctx context.Context, list string) (found int, err error) {
-	for first, length := 0, scanPage; length == scanPage; first += length {
+	for first := 0; ; first += scanPage {
 		reply, err := s.server.eval(ctx, foreignScript, list, strconv.Itoa(first), strconv.Itoa(first+scanPage-1), s.keys.prefix)
 		if err != nil {
 			return found, err
@@ -141,10 +156,9 @@ func (s *Store) takeUpList(ctx context.Context, list string) (found int, err err
 		if len(page) == 0 {
 			return found, fmt.Errorf("%w: foreign.lua answered with %T", ErrDamaged, reply)
 		}
-		n, _ := page[0].(int64)
-		length = int(n)
-		for _, x := range page[1:] {
-			x, _ := x.(string)
+		length, _ := page[0].(int64)
+		for _, element := range page[1:] {
+			x, _ := element.(string)
 			_, _, err := s.load(ctx, x)
 			if errors.Is(err, storage.ErrDamaged) {
 				err = s.list(ctx, x)
@@ -154,6 +168,8 @@ func (s *Store) takeUpList(ctx context.Context, list string) (found int, err err
 			}
 			found++
 		}
+		if length != scanPage {
+			return found, nil
+		}
 	}
-	return found, nil
 }

@@ -17,17 +17,21 @@ func (p *plan) takeIdempotencyKey(b *storage.Batch) {
 	if b.Resume == 0 {
 		p.do("GET", key)
 	}
-	p.do("SET", key, entry.String(), "NX", "PX", strconv.FormatInt(max(entry.ExpiresAt-b.Global.BeganAt, 1), 10))
+	ttlMillis := max(entry.ExpiresAt-b.Global.BeganAt, 1)
+	p.do("SET", key, entry.String(), "NX", "PX", strconv.FormatInt(ttlMillis, 10))
 }
 
 // keyTaken returns a *storage.Claimed if the reply of apply.lua says that the idempotency key is already in use. It
 // returns nil for other replies.
 func keyTaken(reply any) error {
-	if list, _ := reply.([]any); len(list) == 1 {
-		text, _ := list[0].(string)
-		if earlier, ok := storage.ParseClaim(text); ok {
-			return &storage.Claimed{Earlier: earlier}
-		}
+	list, _ := reply.([]any)
+	if len(list) != 1 {
+		return nil
 	}
-	return nil
+	text, _ := list[0].(string)
+	earlier, ok := storage.ParseClaim(text)
+	if !ok {
+		return nil
+	}
+	return &storage.Claimed{Earlier: earlier}
 }

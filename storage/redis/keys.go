@@ -74,7 +74,9 @@ func member(id int64) string { return fmt.Sprintf("%019d", id) }
 
 // tombstoneScore encodes a tombstone as a score: the expiry time in the high bits, and the outcome in the low bits.
 func tombstoneScore(t *storage.Tombstone) int64 {
-	return min(max(t.ExpiresAt, 0), 1<<46)<<tombstoneBits | int64(t.Outcome)&(1<<tombstoneBits-1)
+	expiresAt := min(max(t.ExpiresAt, 0), 1<<46)
+	outcome := int64(t.Outcome) & (1<<tombstoneBits - 1)
+	return expiresAt<<tombstoneBits | outcome
 }
 
 // tombstoneBits is the number of bits for the outcome in a score. It is enough for every Seata status, and keeps the

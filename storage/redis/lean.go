@@ -108,16 +108,21 @@ func (s *Store) expandAll() (last bool, err error) {
 	after := int64(0)
 	return s.whileLast(func(ctx context.Context) (more bool, err error) {
 		members, err := s.page(ctx, after)
-		if err != nil || len(members) == 0 {
+		if err != nil {
 			return false, err
+		}
+		if len(members) == 0 {
+			return false, nil
 		}
 		records, err := s.readPage(ctx, members)
 		if err != nil {
 			return false, err
 		}
-		if err := s.expandPage(ctx, records); errors.Is(err, errLeaseEnded) {
+		err = s.expandPage(ctx, records)
+		if errors.Is(err, errLeaseEnded) {
 			return true, nil // renew the lease and redo the rest of the page
-		} else if err != nil {
+		}
+		if err != nil {
 			return false, err
 		}
 		after, err = strconv.ParseInt(members[len(members)-1], 10, 64)
@@ -143,15 +148,17 @@ func (s *Store) expandPage(ctx context.Context, records []*record) error {
 	pipe := s.server.client.Load().Pipeline()
 	var all []run
 	for part := range slices.Chunk(requests, maxExpand) {
-		all = append(all, run{part, applyCommand(ctx, part)})
-		_ = pipe.Process(ctx, all[len(all)-1].cmd) // only queues
+		cmd := applyCommand(ctx, part)
+		all = append(all, run{part, cmd})
+		_ = pipe.Process(ctx, cmd) // only queues
 	}
 	if _, err := pipe.Exec(ctx); err != nil {
 		return err
 	}
 	for _, one := range all {
 		for i, r := range one.requests {
-			switch answer, err := one.answer(i); {
+			answer, err := one.answer(i)
+			switch {
 			case err != nil: // the transaction stays lean
 				s.cfg.Logger.Error("a transaction cannot be handed over to a Java coordinator; only Qiao can continue it", "xid", r.next.XID, "error", err)
 			case answer == int64(answerMoved):

@@ -89,7 +89,8 @@ func (n *node) lease(ctx context.Context, what string, worker int) (answer int64
 	n.mu.Lock()
 	latest := n.latest
 	n.mu.Unlock()
-	k, run := n.s.keys, n.s.server.runID()
+	k := n.s.keys
+	run := n.s.server.runID()
 	reply, err := n.s.server.eval(ctx, leaseScript, k.lease(worker), what, k.workers(), strconv.Itoa(worker), n.token, n.s.cfg.Node,
 		strconv.FormatInt(n.s.cfg.Lease.Milliseconds(), 10), k.ids(), latestText(latest), k.ends(), n.lasting)
 	if err != nil {
@@ -137,12 +138,16 @@ func (n *node) Take(ctx context.Context, worker int) (bool, error) {
 // Renew implements shared.Leases.
 func (n *node) Renew(ctx context.Context) error {
 	answer, err := n.lease(ctx, "keep", n.WorkerID())
-	if err == nil && answer == leaseOthers {
+	if err != nil {
+		return err
+	}
+	if answer == leaseOthers {
 		answer, err = n.retake(ctx)
+		if err != nil {
+			return err
+		}
 	}
 	switch {
-	case err != nil:
-		return err
 	case answer == leaseOthers:
 		return fmt.Errorf("%w: worker id %d", ErrLeaseLost, n.WorkerID())
 	case answer == leaseTakenUp:
@@ -161,8 +166,12 @@ func (n *node) retake(ctx context.Context) (answer int64, err error) {
 	if same {
 		return leaseOthers, nil
 	}
-	if twins, err := n.Twins(ctx); err != nil || twins > 0 {
+	twins, err := n.Twins(ctx)
+	if err != nil {
 		return leaseOthers, err
+	}
+	if twins > 0 {
+		return leaseOthers, nil
 	}
 	return n.lease(ctx, "take", n.WorkerID())
 }

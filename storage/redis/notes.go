@@ -71,7 +71,8 @@ func (s *Store) write(ctx context.Context, sc script, key string, args ...string
 		_ = pipe.Process(ctx, cmd) // only queues
 		enough := s.awaitReplicas(ctx, c, pipe)
 		execute(ctx, pipe)
-		reply, short = cmd.Val(), enough()
+		reply = cmd.Val()
+		short = enough()
 		return cmd.Err()
 	})
 	if err != nil {
@@ -133,7 +134,8 @@ const groupsPage = 2000
 // groups lists the transaction groups that are stored under Seata's keys.
 func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 	prefix := s.keys.namespaces()
-	for cursor := "0"; ; {
+	cursor := "0"
+	for {
 		if err := s.open(ctx); err != nil {
 			return nil, err
 		}
@@ -171,7 +173,9 @@ func escapeGlob(text string) string {
 func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
 	// Several tombstones can have the same score. So each page starts at the last score of the previous page, and skips
 	// the entries with that score that were already seen.
-	for from, seen := "-inf", int64(0); ; {
+	from := "-inf"
+	var seen int64
+	for {
 		if err := s.open(ctx); err != nil {
 			return err
 		}

@@ -88,13 +88,17 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 		p.change(before, after, b)
 	}
 	for _, n := range b.Notes {
-		if field := n.Kind + noteSeparator + n.Key; n.Value == "" {
+		field := n.Kind + noteSeparator + n.Key
+		if n.Value == "" {
 			p.do("HDEL", p.notes(), field)
 		} else {
 			p.do("HSET", p.notes(), field, n.Value)
 		}
 	}
-	p.count = int64(len(after.Branches)-len(before.Branches))<<32 + int64(len(after.held)-len(before.held))
+
+	addedBranches := int64(len(after.Branches) - len(before.Branches))
+	addedLocks := int64(len(after.held) - len(before.held))
+	p.count = addedBranches<<32 + addedLocks
 	return p, nil
 }
 
@@ -272,7 +276,8 @@ func (p *plan) changeBranches(before, after *record, b *storage.Batch, now strin
 }
 
 func (p *plan) changeBranch(before, after *record, id int64, now string) {
-	was, is := before.Branch(id), after.Branch(id)
+	was := before.Branch(id)
+	is := after.Branch(id)
 	if was != nil && is != nil {
 		p.doSet(p.branch(id), branchChanges(was, is, now))
 	}
@@ -511,11 +516,14 @@ func (n planner) adopt(r *record, batch string) *plan {
 //     registered late.
 //   - A transaction that waits for an operator is never due, and dueOf returns 0.
 func dueOf(g *storage.Global) int64 {
-	switch s := g.Status; {
-	case s == protocol.StatusBegin:
+	if shared.Rolls(g.Status) {
+		return max(g.BeganAt, 1)
+	}
+	switch g.Status {
+	case protocol.StatusBegin:
 		return g.Deadline()
-	case shared.Rolls(s), s == protocol.StatusCommitting, s == protocol.StatusCommitRetrying, s == protocol.StatusAsyncCommitting,
-		s == protocol.StatusCommitted, s == protocol.StatusRollbacked, s == protocol.StatusTimeoutRollbacked:
+	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting,
+		protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked:
 		return max(g.BeganAt, 1)
 	}
 	return 0

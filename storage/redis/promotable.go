@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,7 +73,10 @@ func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, p
 	deadline := time.Now().Add(s.cfg.WaitTimeout)
 	return func() error {
 		written, err := parseReplication(before)
-		if err := cmp.Or(wrote.Err(), err); err != nil {
+		if wrote.Err() != nil {
+			return wrote.Err()
+		}
+		if err != nil {
 			return err
 		}
 		for attempt := 0; ; attempt++ {
@@ -83,9 +85,15 @@ func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, p
 				s.server.relocate(ctx, c)
 				return err
 			}
+			if err == nil {
+				return nil
+			}
 			// Poll until the deadline, because WAIT returns too early if it has counted a replica that the last survey
 			// did not expect.
-			if err == nil || time.Now().After(deadline) || sleep.For(ctx, backoff.Delay(attempt, time.Millisecond, 100*time.Millisecond)) != nil {
+			if time.Now().After(deadline) {
+				return err
+			}
+			if sleep.For(ctx, backoff.Delay(attempt, time.Millisecond, 100*time.Millisecond)) != nil {
 				return err
 			}
 			after = c.Info(ctx, "replication")

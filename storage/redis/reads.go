@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -20,12 +21,13 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	}
 	source := s.server.current()
 	r, tombstone, err := s.load(ctx, x)
-	if err == nil {
-		err = s.confirm(ctx, source, "read transaction "+x)
+	if err != nil {
+		return storage.State{}, err
+	}
+	if err := s.confirm(ctx, source, "read transaction "+x); err != nil {
+		return storage.State{}, err
 	}
 	switch {
-	case err != nil:
-		return storage.State{}, err
 	case r != nil:
 		return r.State, nil
 	case tombstone != 0:
@@ -100,19 +102,23 @@ func (s *Store) load(ctx context.Context, x string) (r *record, tombstone int64,
 func (s *Store) adopt(ctx context.Context, r *record) error {
 	p := s.planner.adopt(r, s.batchToken())
 	reply, err := s.server.eval(ctx, decideScript, p.key, string(p.words.packed()))
-	if err == nil {
-		reply, err = answerTo(reply, 0)
+	if err != nil {
+		return err
 	}
-	if err == nil && reply == int64(answerFenced) {
-		err = s.fenced()
+	result, err := answerTo(reply, 0)
+	if err != nil {
+		return err
 	}
-	return err
+	if result == int64(answerFenced) {
+		return s.fenced()
+	}
+	return nil
 }
 
 // recount scans all transactions and resets the counter of branches and locks. The counter can be wrong because a
 // crashed node loses its last updates, and because Java does not maintain it.
 func (s *Store) recount(ctx context.Context) error {
-	branches, locks := 0, 0
+	var branches, locks int
 	err := s.scan(ctx, 0, func(r *record) bool {
 		branches += len(r.Branches)
 		locks += len(r.held)
@@ -121,7 +127,8 @@ func (s *Store) recount(ctx context.Context) error {
 	if err != nil && !errors.Is(err, storage.ErrDamaged) {
 		return err
 	}
-	if err := s.server.client.Load().Set(ctx, s.keys.counts(), int64(branches)<<32+int64(locks), 0).Err(); err != nil {
+	counter := int64(branches)<<32 + int64(locks)
+	if err := s.server.client.Load().Set(ctx, s.keys.counts(), counter, 0).Err(); err != nil {
 		return fmt.Errorf("count branches and locks: %w", err)
 	}
 	return nil
@@ -133,9 +140,7 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 		return err
 	}
 	source := s.server.current()
-	for len(rows) > 0 {
-		part := rows[:min(len(rows), maxWords)]
-		rows = rows[len(part):]
+	for part := range slices.Chunk(rows, maxWords) {
 		args := []string{s.keys.globals(), x}
 		for _, row := range part {
 			args = append(args, s.keys.row(row))
@@ -158,8 +163,11 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 
 // Due implements storage.Store. When several nodes share the Redis, each node lists only its share of the transactions.
 func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error) {
-	if err := s.open(ctx); err != nil || limit <= 0 {
+	if err := s.open(ctx); err != nil {
 		return nil, err
+	}
+	if limit <= 0 {
+		return nil, nil
 	}
 	var due []string
 	for offset := 0; len(due) < limit; {
@@ -170,9 +178,10 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 			return nil, s.failedRead("find what is due", err)
 		}
 		offset += len(page)
-		mine := page[:0:0]
+		var mine []string
 		for _, m := range page {
-			if id, err := strconv.ParseInt(m, 10, 64); err == nil && s.node.Mine(id) && !s.damages.Has(m) {
+			id, err := strconv.ParseInt(m, 10, 64)
+			if err == nil && s.node.Mine(id) && !s.damages.Has(m) {
 				mine = append(mine, m)
 			}
 		}
@@ -208,11 +217,13 @@ func (s *Store) xids(ctx context.Context, members []string) ([]string, error) {
 			continue
 		}
 		records, err := s.readPage(ctx, members[i:i+1]) // the transaction is deleted or damaged
-		if err == nil && records[0] == nil {
-			err = s.forget(ctx, members[i])
-		}
 		if err != nil {
 			return nil, err
+		}
+		if records[0] == nil {
+			if err := s.forget(ctx, members[i]); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return xids, nil
@@ -261,10 +272,7 @@ func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) err
 				}
 				continue
 			}
-			err := r.damage
-			if err == nil && r.foreign() {
-				r, _, err = s.load(ctx, r.XID)
-			}
+			current, err := s.adoptIfForeign(ctx, r)
 			if errors.Is(err, storage.ErrDamaged) {
 				damaged = cmp.Or(damaged, err)
 				continue
@@ -272,7 +280,7 @@ func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) err
 			if err != nil {
 				return err
 			}
-			if r != nil && !f(r) {
+			if current != nil && !f(current) {
 				return nil
 			}
 		}
@@ -287,6 +295,20 @@ func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) err
 			return err
 		}
 	}
+}
+
+// adoptIfForeign returns a record from readPage as it is, unless another program has changed the transaction. In that
+// case it adopts the change and returns the new record, or nil if the transaction no longer exists. For a damaged
+// record it returns the damage.
+func (s *Store) adoptIfForeign(ctx context.Context, r *record) (*record, error) {
+	if r.damage != nil {
+		return nil, r.damage
+	}
+	if !r.foreign() {
+		return r, nil
+	}
+	adopted, _, err := s.load(ctx, r.XID)
+	return adopted, err
 }
 
 // page returns up to scanPage members of the live set whose ids are above after.
@@ -323,18 +345,27 @@ func (s *Store) readPage(ctx context.Context, members []string) ([]*record, erro
 	records := make([]*record, len(members))
 	for i, cmd := range cmds {
 		id, _ := strconv.ParseInt(members[i], 10, 64)
-		err := wrongType(s.keys.global(id), cmd.Err())
-		if err == nil {
-			records[i], _, err = decodeLoad(s.keys, s.keys.global(id), cmd.Val())
-		}
-		if errors.Is(err, storage.ErrDamaged) {
-			records[i], err = &record{damage: s.damages.Found(members[i], err)}, nil
-		}
-		if err != nil {
+		r, err := decodeLoadCommand(s.keys, s.keys.global(id), cmd)
+		switch {
+		case errors.Is(err, storage.ErrDamaged):
+			records[i] = &record{damage: s.damages.Found(members[i], err)}
+		case err != nil:
 			return nil, err
+		default:
+			records[i] = r
 		}
 	}
 	return records, nil
+}
+
+// decodeLoadCommand returns the transaction that a finished run of load.lua has read from key, or nil if there
+// is none.
+func decodeLoadCommand(k keys, key string, cmd *goredis.Cmd) (*record, error) {
+	if err := cmd.Err(); err != nil {
+		return nil, wrongType(key, err)
+	}
+	r, _, err := decodeLoad(k, key, cmd.Val())
+	return r, err
 }
 
 // ScanLocks implements storage.Store.
@@ -408,7 +439,8 @@ func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error
 	if err != nil {
 		return stats, err
 	}
-	stats.Globals, stats.Tombstones = globals.Val(), tombstones.Val()
+	stats.Globals = globals.Val()
+	stats.Tombstones = tombstones.Val()
 	if n, _ := counts.Int64(); stats.Globals > 0 {
 		// Without transactions there are no branches or locks, whatever the counter says.
 		stats.Branches, stats.Locks = bothCounts(n)

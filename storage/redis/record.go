@@ -48,9 +48,10 @@ func newMark(s *storage.State, token string) string {
 // foreign reports whether another program, such as a Java coordinator, has created or changed the transaction. Such a
 // program does not update the mark, so the status or the number of branches differs from the mark.
 func (r *record) foreign() bool {
-	_, rest, _ := strings.Cut(r.mark, " ")
-	_, left, _ := strings.Cut(rest, " ")
-	return left != strconv.Itoa(int(r.Global.Status))+" "+strconv.Itoa(len(r.Branches)) || len(r.ghosts) > 0
+	_, afterRevision, _ := strings.Cut(r.mark, " ")
+	_, marked, _ := strings.Cut(afterRevision, " ") // skip the token
+	actual := strconv.Itoa(int(r.Global.Status)) + " " + strconv.Itoa(len(r.Branches))
+	return marked != actual || len(r.ghosts) > 0
 }
 
 // fields decodes the fields of a Redis hash, and keeps the first error.
@@ -93,18 +94,21 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 			DueAt: f.number("qiao_due", 64), Attempts: int32(f.number("qiao_attempts", 32)), Evidence: f.text("qiao_evidence"),
 		}
 	}
-	r.XID, r.Global.Labels = f.text("xid"), storage.ParseLabels(f.text(labelsField))
-	if s := r.Global.Status; f.err == nil && (s < 0 || s > allStatuses) {
-		f.err = fmt.Errorf("field status of %s is %d: write the number that was there", key, s)
-	}
+	r.XID = f.text("xid")
+	r.Global.Labels = storage.ParseLabels(f.text(labelsField))
+
 	if f.err != nil {
 		return nil, f.err
 	}
-	if _, id, err := xid.Parse(r.XID); err != nil || id != r.Global.ID || k.global(id) != key {
+	if s := r.Global.Status; s < 0 || s > allStatuses {
+		return nil, fmt.Errorf("field status of %s is %d: write the number that was there", key, s)
+	}
+	_, id, err := xid.Parse(r.XID)
+	idsMatch := err == nil && id == r.Global.ID && k.global(id) == key
+	if !idsMatch {
 		return nil, fmt.Errorf("fields xid and transactionId of %s are %.80q and %d: write the values with which the key ends", key, r.XID, r.Global.ID)
 	}
-	if revision, _, some := strings.Cut(r.mark, " "); some {
-		var err error
+	if revision, _, found := strings.Cut(r.mark, " "); found {
 		r.Revision, err = strconv.ParseUint(revision, 10, 64)
 		if err != nil {
 			return nil, fmt.Errorf("field qiao_mark of %s is %.40q: delete the field", key, r.mark)
@@ -151,7 +155,8 @@ func decodeBranch(k keys, values, locks map[string]string) (b storage.Branch, cr
 	if b.LockKey == "" && rows != "" { // Java stores a branch's rows only in this list.
 		b.LockKey = lockKeyOf(k, b.ResourceID, rows)
 	}
-	b.Locked = locked || b.LockKey == "" && f.text("qiao_locked") != ""
+	lockedWithoutRows := b.LockKey == "" && f.text("qiao_locked") != ""
+	b.Locked = locked || lockedWithoutRows
 	return b, created, f.err
 }
 
@@ -209,7 +214,7 @@ func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err 
 	switch {
 	case !ok:
 		return nil, 0, fmt.Errorf("%w: load.lua answered with %T", ErrDamaged, reply)
-	case len(list) == 0 || len(list) == 1 && list[0] == nil:
+	case len(list) == 0 || (len(list) == 1 && list[0] == nil):
 		return nil, 0, nil
 	case len(list) == 1:
 		text, _ := list[0].(string)
@@ -248,7 +253,8 @@ func sameHeld(b *storage.Batch) bool {
 
 // successor returns the record that results from applying b to r. next is the state after b.
 func (r *record) successor(b *storage.Batch, next *storage.State, token string) *record {
-	n := &record{State: *next, created: r.created, held: r.held, lean: (r.lean || !r.Exists()) && len(next.Branches) <= maxLean}
+	lean := (r.lean || !r.Exists()) && len(next.Branches) <= maxLean // a transaction never returns to the lean form
+	n := &record{State: *next, created: r.created, held: r.held, lean: lean}
 	if !n.lean {
 		n.listed = len(next.Branches)
 	}

@@ -99,13 +99,15 @@ func (s *Store) probe(life context.Context) {
 	} else {
 		s.unconfirmed.Store(new(fmt.Errorf("a test write to Redis failed: %w", err)))
 	}
-	switch failed := err != nil; {
+
+	failed := err != nil
+	switch {
 	case failed && !s.probeFailed:
 		s.cfg.Logger.Error("Redis or its replicas do not confirm writes, so nothing commits; this node resumes when they do", "error", err)
 	case !failed && s.probeFailed:
 		s.cfg.Logger.Info("Redis and its replicas confirm writes again")
 	}
-	s.probeFailed = err != nil
+	s.probeFailed = failed
 }
 
 // replicaWarnings returns warnings if, with this number of replicas, a failover could lose decisions or commits could
@@ -115,7 +117,8 @@ func (cfg *Config) replicaWarnings(replicas int) []string {
 	if cfg.Mode == Sentinel {
 		remedy = "set store.redis.wait-replicas to all"
 	}
-	switch wait := cfg.WaitReplicas; {
+	wait := cfg.WaitReplicas
+	switch {
 	case cfg.WaitAllReplicas:
 		return nil
 	case wait < replicas:

@@ -109,7 +109,8 @@ func (s *sentinels) awaitMajority(ctx context.Context) ([]sentinelReport, error)
 		}
 		total = max(total, r.sentinels)
 		agreeing := byPrimary[r.primary]
-		if !slices.ContainsFunc(agreeing, func(other sentinelReport) bool { return other.id == r.id }) {
+		alreadyCounted := slices.ContainsFunc(agreeing, func(other sentinelReport) bool { return other.id == r.id })
+		if !alreadyCounted {
 			agreeing = append(agreeing, r)
 		}
 		if 2*len(agreeing) > total {

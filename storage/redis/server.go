@@ -250,8 +250,11 @@ func (s *server) relocate(ctx context.Context, failed *goredis.Client) {
 		return // another goroutine has already switched
 	}
 	address, err := s.locate(ctx)
-	if err != nil || address == failed.Options().Addr {
+	if err != nil {
 		return // the next failure will try again
+	}
+	if address == failed.Options().Addr {
+		return
 	}
 	s.logger.Warn("another node of Redis has the store now", "address", address, "before", failed.Options().Addr)
 	s.client.Store(goredis.NewClient(s.options(address)))
@@ -293,7 +296,8 @@ func (s *server) withRetry(ctx context.Context, f func(c *goredis.Client) error)
 	for attempt := 1; ; attempt++ {
 		c := s.client.Load()
 		err := f(c)
-		for ; wasCut(err) && left > 0 && ctx.Err() == nil; left-- {
+		for wasCut(err) && left > 0 && ctx.Err() == nil {
+			left--
 			err = f(c)
 		}
 		if err == nil || attempt == maxTries || ctx.Err() != nil {
@@ -319,10 +323,14 @@ func (s *server) withRetry(ctx context.Context, f func(c *goredis.Client) error)
 // these errors if Redis refuses the login.
 func execute(ctx context.Context, pipe goredis.Pipeliner) {
 	cmds, err := pipe.Exec(ctx)
-	if err != nil && !slices.ContainsFunc(cmds, func(c goredis.Cmder) bool { return c.Err() != nil }) {
-		for _, c := range cmds {
-			c.SetErr(err)
-		}
+	if err == nil {
+		return
+	}
+	if slices.ContainsFunc(cmds, func(c goredis.Cmder) bool { return c.Err() != nil }) {
+		return
+	}
+	for _, c := range cmds {
+		c.SetErr(err)
 	}
 }
 

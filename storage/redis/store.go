@@ -159,7 +159,13 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: cfg, cache: newCache(), damages: shared.NewDamages(cfg.Logger), queue: shared.NewQueue(limits), stopping: make(chan struct{})}
+	s := &Store{
+		cfg:      cfg,
+		cache:    newCache(),
+		damages:  shared.NewDamages(cfg.Logger),
+		queue:    shared.NewQueue(limits),
+		stopping: make(chan struct{}),
+	}
 	if cfg.Mode == Cluster {
 		s.keys.prefix = "{" + cfg.HashTag + "}"
 	}
@@ -299,8 +305,12 @@ func (s *Store) enqueue(before *record, b *storage.Batch, done func(error)) erro
 // baseRecord returns the record that b was computed from, and reads it from Redis if it is not cached. It returns
 // storage.ErrMoved if the transaction has changed since.
 func (s *Store) baseRecord(ctx context.Context, b *storage.Batch) (*record, error) {
-	if r, err := s.cachedBase(b); r != nil || err != nil {
-		return r, err
+	cached, err := s.cachedBase(b)
+	if err != nil {
+		return nil, err
+	}
+	if cached != nil {
+		return cached, nil
 	}
 	r, _, err := s.load(ctx, b.XID)
 	switch {
@@ -320,17 +330,23 @@ func (s *Store) cachedBase(b *storage.Batch) (*record, error) {
 		return &record{}, nil // apply.lua detects an existing transaction
 	}
 	r, lossy := s.cache.get(b.XID)
+	if r == nil {
+		if lossy {
+			return nil, storage.ErrMoved // b may be based on a state that Redis has lost
+		}
+		return nil, nil
+	}
 	switch {
-	case r != nil && b.Contradicts(&r.State):
+	case b.Contradicts(&r.State):
 		// Redis has lost the state that b is based on, and the transaction has been read again since.
 		s.cache.drop(b.XID)
 		return nil, storage.ErrMoved
-	case r != nil && r.Revision == b.Revision:
+	case r.Revision == b.Revision:
 		return r, nil
-	case r == nil && lossy, r != nil && r.Revision > b.Revision:
+	case r.Revision > b.Revision:
 		return nil, storage.ErrMoved
 	}
-	return nil, nil
+	return nil, nil // the cached record is older than b
 }
 
 // closeTimeout is the timeout for each exchange with Redis during Close.

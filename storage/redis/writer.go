@@ -116,19 +116,22 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 				why = f
 				continue
 			}
-			if err == nil { // Update the statistics before the caller learns the result.
-				s.counted.Batches.Add(1)
-				if !applied {
-					s.counted.Entries.Add(1)
-				}
-				applied = true
-				s.pending.Add(r.count)
-				err = short
-				if err != nil {
-					s.cache.drop(r.next.XID)
-				}
+			if err != nil {
+				r.done(err)
+				continue
 			}
-			r.done(err)
+
+			// Update the statistics before the caller learns the result.
+			s.counted.Batches.Add(1)
+			if !applied {
+				s.counted.Entries.Add(1) // the whole pipeline counts as one entry
+			}
+			applied = true
+			s.pending.Add(r.count)
+			if short != nil {
+				s.cache.drop(r.next.XID)
+			}
+			r.done(short)
 		}
 	}
 	s.purgedUpTo(purge, clock)
@@ -214,15 +217,17 @@ func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure,
 // a changed primary allows maxTries attempts. A request that hit a slot migration, or that may already have been
 // applied, is resent until Config.Timeout has passed.
 func (s *Store) failed(r *request, err error, f failure, tries int) (failure, bool, error) {
-	switch {
-	case f == unknownFailure:
+	if f == unknownFailure {
 		r.uncertain = true
-	case (f == forgotten || f == moved) && tries < maxTries, f == moving && !s.closed.Load() && time.Since(r.began) < s.cfg.Timeout:
+	}
+	if (f == forgotten || f == moved) && tries < maxTries {
 		return f, true, nil
 	}
-	if r.uncertain && !s.closed.Load() && time.Since(r.began) < s.cfg.Timeout {
+	retryUntilTimeout := f == moving || r.uncertain
+	if retryUntilTimeout && !s.closed.Load() && time.Since(r.began) < s.cfg.Timeout {
 		return f, true, nil
 	}
+
 	s.cache.drop(r.next.XID)
 	if r.uncertain {
 		return f, false, fmt.Errorf("%w: %w", storage.ErrUnknown, err)
@@ -247,7 +252,9 @@ func (s *Store) purge(ctx context.Context, pipe goredis.Pipeliner, clock int64) 
 		// Compare in both directions, because the clock may have been set back.
 		return nil
 	}
-	cmd := purgeScript.call(ctx, s.keys.tombstones(), []string{strconv.FormatInt((clock+1)<<tombstoneBits, 10), strconv.Itoa(purgeMany), strconv.Itoa(1 << tombstoneBits)})
+	scoreLimit := (clock + 1) << tombstoneBits // tombstones with lower scores have expired
+	args := []string{strconv.FormatInt(scoreLimit, 10), strconv.Itoa(purgeMany), strconv.Itoa(1 << tombstoneBits)}
+	cmd := purgeScript.call(ctx, s.keys.tombstones(), args)
 	_ = pipe.Process(ctx, cmd) // only queues
 	return cmd
 }

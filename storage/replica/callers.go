@@ -22,7 +22,8 @@ func (c *callers) add(theirs *links.Hello) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.hellos = slices.DeleteFunc(c.hellos, func(h links.Hello) bool { return h.Name == theirs.Name })
-	c.hellos = append(c.hellos[max(0, len(c.hellos)+1-maxCallers):], *theirs)
+	excess := max(0, len(c.hellos)+1-maxCallers)
+	c.hellos = append(c.hellos[excess:], *theirs)
 }
 
 func (c *callers) list() []links.Hello {
@@ -39,11 +40,16 @@ func (s *Store) contacts(v *View) []Member {
 	s.status.mu.Lock()
 	leader := s.status.now.Leader
 	s.status.mu.Unlock()
+
 	all := v.members()
 	voters := s.recoveredVoters.Load()
+	electingAfterRecovery := leader == 0 && !v.named && voters != nil
 	for _, c := range s.callers.list() {
-		needed := c.ID == leader || leader == 0 && !v.named && voters != nil && (*voters)[c.Name] == c.ID
-		if needed && !slices.ContainsFunc(all, func(m Member) bool { return m.Name == c.Name }) {
+		needsVote := electingAfterRecovery && (*voters)[c.Name] == c.ID
+		if c.ID != leader && !needsVote {
+			continue
+		}
+		if !slices.ContainsFunc(all, func(m Member) bool { return m.Name == c.Name }) {
 			all = append(all, c.Member)
 		}
 	}

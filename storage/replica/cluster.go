@@ -107,9 +107,13 @@ func (s *Store) begin() error {
 		defer s.recovering.Store(false)
 		return s.recover()
 	}
+
 	first := s.config.Cluster.Members[0].Name == s.config.Cluster.Self
-	told := time.Now()
-	for first && s.Identity().Log == "" {
+	if !first {
+		return nil
+	}
+	nextWarning := time.Now().Add(10 * time.Second)
+	for s.Identity().Log == "" {
 		others := []uint64{}
 		missing := []string{}
 		for _, p := range s.links.Peers() {
@@ -125,8 +129,8 @@ func (s *Store) begin() error {
 		if len(missing) == 0 {
 			return s.dir.bootstrap(func() error { return s.bootstrap(others) })
 		}
-		if time.Since(told) > 10*time.Second {
-			told = time.Now().Add(time.Minute)
+		if time.Now().After(nextWarning) {
+			nextWarning = time.Now().Add(time.Minute + 10*time.Second)
 			s.config.Logger.Warn("a new cluster starts when all its nodes are up and have empty data directories: start the missing ones",
 				"waits for", strings.Join(missing, ", "))
 		}
@@ -139,7 +143,8 @@ func (s *Store) begin() error {
 
 // bootstrap writes the first entry of a new log. The entry lists the voters: this node and others.
 func (s *Store) bootstrap(others []uint64) error {
-	first := journal.Base{Index: quorum.Beginning, Term: 1, Members: raftpb.ConfState{Voters: append([]uint64{s.dir.id.number()}, others...)}}
+	voters := append([]uint64{s.dir.id.number()}, others...)
+	first := journal.Base{Index: quorum.Beginning, Term: 1, Members: raftpb.ConfState{Voters: voters}}
 	return s.log.Reset(raftpb.HardState{Term: 1}, first)
 }
 

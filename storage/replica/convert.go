@@ -57,9 +57,12 @@ func newConversion(config *Config) *conversion {
 // run converts the directory, or resumes an interrupted conversion. format is the current content of the file "format".
 func (c *conversion) run(text string, cluster *Cluster) error {
 	began := time.Now()
-	if _, err := readIdentity(c.path(identityFile)); text == convertingText && err == nil {
+	_, err := readIdentity(c.path(identityFile))
+	hasNewIdentity := err == nil
+	if text == convertingText && hasNewIdentity {
 		return c.replace(formatFile, formatText) // the new identity is written last, so all other new files are complete
 	}
+
 	old, err := format1.Open(c.dir, func(done, total int64) { c.tell("checked", done, total) })
 	if err != nil {
 		return err
@@ -145,7 +148,8 @@ func identityFrom(old *format1.Node) Identity {
 	next.Cluster = old.Cluster
 	next.Node = old.Node
 	if old.Joined && old.Last.Index > 0 {
-		next.NodeID, next.Log = idText(numberOf(old.Cluster, raftIDOf(old))), logFrom(old)
+		next.NodeID = idText(numberOf(old.Cluster, raftIDOf(old)))
+		next.Log = logFrom(old)
 	}
 	return next
 }
@@ -188,9 +192,12 @@ func (c *conversion) copy(old *format1.Node) error {
 			return err
 		}
 	}
+
 	base := journal.Base{Index: old.Snapshot.Index, Term: old.Snapshot.Term}
 	if base.Index == 0 {
-		base.Index, base.Term = 1, 1 // the first entry, which lists the members
+		// Without a snapshot, the log starts at its first entry, which lists the members.
+		base.Index = 1
+		base.Term = 1
 	}
 	state := raftpb.HardState{Term: old.Term, Commit: base.Index}
 	for _, m := range old.Members {

@@ -43,14 +43,17 @@ func Victim(dir string) int {
 	ids.Store(last)
 	var print sync.Mutex
 	var all sync.WaitGroup
+	beginWithBranch := func(id, branch int64) error {
+		if err := s.Apply(context.Background(), begin(id)); err != nil {
+			return err
+		}
+		return s.Apply(context.Background(), register(id, 1, branch))
+	}
 	for range 16 {
 		all.Go(func() {
 			for {
 				id, branch := ids.Add(1), ids.Add(1)
-				err := s.Apply(context.Background(), begin(id))
-				if err == nil {
-					err = s.Apply(context.Background(), register(id, 1, branch))
-				}
+				err := beginWithBranch(id, branch)
 				print.Lock()
 				if err != nil {
 					fmt.Fprintln(os.Stderr, err)

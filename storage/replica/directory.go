@@ -140,15 +140,20 @@ func takeLock(path string) (*os.File, error) {
 		defer file.Close()
 		return nil, inUse(path, file, err)
 	}
-	pid := fmt.Appendln(nil, os.Getpid())
-	_, err = file.WriteAt(pid, 0)
-	if err == nil { // write before truncating: overwriting works even on a full disk
-		err = file.Truncate(int64(len(pid)))
-	}
-	if err != nil && !disk.IsFull(err) { // the pid is only informational
+	if err := writePID(file); err != nil && !disk.IsFull(err) { // the pid is only informational
 		return nil, errors.Join(wrap("write the pid into the lock file", err), file.Close())
 	}
 	return file, nil
+}
+
+// writePID replaces the content of the lock file with the pid of this process. It writes before it truncates,
+// because overwriting works even on a full disk.
+func writePID(file *os.File) error {
+	pid := fmt.Appendln(nil, os.Getpid())
+	if _, err := file.WriteAt(pid, 0); err != nil {
+		return err
+	}
+	return file.Truncate(int64(len(pid)))
 }
 
 // inUse builds the error for a lock file that cannot be locked.
@@ -207,16 +212,19 @@ func (d *directory) prepare(config *Config) error {
 			return err
 		}
 	}
+
 	path := filepath.Join(d.path, formatFile)
 	text, err := bounded.Text.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		text, err = []byte(formatText), disk.Replace(path, []byte(formatText))
+	if errors.Is(err, fs.ErrNotExist) { // a new directory
+		text = []byte(formatText)
+		err = disk.Replace(path, text)
 	}
 	if err != nil {
 		return wrap("read the form of the data directory", err)
 	}
 	switch form := string(text); {
 	case form == formatText, form == fillingText && config.fills:
+		// The directory already has the current format.
 	case form == format1.Text, form == convertingText:
 		if err := newConversion(config).run(form, config.Cluster); err != nil {
 			return err
@@ -224,6 +232,7 @@ func (d *directory) prepare(config *Config) error {
 	default:
 		return unusable(d.path, text)
 	}
+
 	log, err := disk.ReadDir(d.logPath())
 	isNew := errors.Is(err, fs.ErrNotExist)
 	if err != nil && !isNew {
@@ -258,10 +267,11 @@ func Fill(config Config, fill func(*Store) error) error {
 	if err != nil {
 		return err
 	}
-	err = fill(s)
-	if err == nil { // all writes of fill were acknowledged, so they are durable
-		err = disk.Replace(filepath.Join(config.Dir, formatFile), []byte(formatText))
+	if err := fill(s); err != nil {
+		return errors.Join(err, s.Close())
 	}
+	// All writes of fill were acknowledged, so they are durable, and the directory can be marked as usable.
+	err = disk.Replace(filepath.Join(config.Dir, formatFile), []byte(formatText))
 	return errors.Join(err, s.Close())
 }
 

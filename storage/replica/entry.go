@@ -32,11 +32,17 @@ func newRequest(leads *Leadership, b *storage.Batch, done func(error)) (*Request
 	// A standalone node waives the limit for a transaction that is imported whole, for example from a backup, because
 	// each of its many branches may be close to the limit. In a cluster, such an entry could not be sent to the other
 	// nodes.
-	if size := textBytes(b); size > maxBatchBytes && (b.Resume == 0 || !leads.machine.standalone) {
-		return nil, fmt.Errorf("%w: %s: its texts take %d bytes, at most %d are allowed", storage.ErrInvalidBatch, b.XID, size, maxBatchBytes)
+	if size := textBytes(b); size > maxBatchBytes {
+		limitWaived := b.Resume != 0 && leads.machine.standalone
+		if !limitWaived {
+			return nil, fmt.Errorf("%w: %s: its texts take %d bytes, at most %d are allowed", storage.ErrInvalidBatch, b.XID, size, maxBatchBytes)
+		}
 	}
+
 	r := requests.Get().(*Request)
-	r.leads, r.done, r.one[0] = leads, done, b
+	r.leads = leads
+	r.done = done
+	r.one[0] = b
 	r.parts = r.one[:]
 	if len(b.Notes) > 0 {
 		r.parts = b.Parts()
@@ -70,10 +76,13 @@ func textBytes(b *storage.Batch) (size int) {
 func (r *Request) encode() {
 	r.encoded = slices.Grow(r.encoded[:0], usualRequestBytes)
 	for _, part := range r.parts {
-		var length [binary.MaxVarintLen64]byte
 		start := len(r.encoded)
 		r.encoded = storage.AppendBatch(r.encoded, part)
-		r.encoded = slices.Insert(r.encoded, start, binary.AppendUvarint(length[:0], uint64(len(r.encoded)-start))...)
+
+		// The length is known only now, so insert it before the batch.
+		var scratch [binary.MaxVarintLen64]byte
+		length := binary.AppendUvarint(scratch[:0], uint64(len(r.encoded)-start))
+		r.encoded = slices.Insert(r.encoded, start, length...)
 	}
 }
 
@@ -89,9 +98,13 @@ func (r *Request) recycle() {
 // nextEntry builds a log entry from a prefix of requests, and returns the number n of requests that it used. It stops
 // when the entry reaches maxEntryBytes, or at a request that was submitted under a different leadership.
 func nextEntry(requests []*Request) (entry []byte, n int) {
-	size := 1
-	for ; n < len(requests) && size < maxEntryBytes && requests[n].leads == requests[0].leads; n++ {
-		size += len(requests[n].encoded)
+	size := 1 // the version byte
+	for _, r := range requests {
+		if size >= maxEntryBytes || r.leads != requests[0].leads {
+			break
+		}
+		size += len(r.encoded)
+		n++
 	}
 	entry = append(make([]byte, 0, size), entryVersion)
 	for _, r := range requests[:n] {

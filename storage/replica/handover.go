@@ -88,11 +88,15 @@ func (s *Store) Resign(ctx context.Context) error {
 	if s.links == nil || s.leads.Load() == nil {
 		return nil
 	}
-	if v, err := s.leaderView(ctx); err == nil && v.Heir() != 0 {
-		// otherwise leadership is already lost, or there is no successor
-		return s.transferLeadership(ctx, v.Heir())
+	v, err := s.leaderView(ctx)
+	if err != nil {
+		return nil // leadership is already lost
 	}
-	return nil
+	successor := v.Heir()
+	if successor == 0 {
+		return nil
+	}
+	return s.transferLeadership(ctx, successor)
 }
 
 // transferLeadership asks Raft to make the node with the given id the leader. It returns when this node has heard from
@@ -110,5 +114,6 @@ func (s *Store) transferLeadership(ctx context.Context, to uint64) error {
 		return err
 	}
 	self := s.Identity().number()
-	return wrap("hear of the next leader", s.await(ctx, func(at *clusterStatus) bool { return at.now.Leader != 0 && at.now.Leader != self }))
+	anotherNodeLeads := func(status *clusterStatus) bool { return status.now.Leader != 0 && status.now.Leader != self }
+	return wrap("hear of the next leader", s.await(ctx, anotherNodeLeads))
 }

@@ -69,8 +69,10 @@ func newIdentity() Identity {
 // node. The directory of a standalone node is always accepted, so it can be turned into the directory of a cluster
 // node.
 func (id Identity) check(c *Cluster) error {
+	wasStandalone := id.Node == ""
+	isSameNode := c != nil && id.Node == c.Self && id.Cluster == c.Name
 	switch {
-	case id.Node == "" || c != nil && id.Node == c.Self && id.Cluster == c.Name:
+	case wasStandalone, isSameNode:
 		return nil
 	case c == nil:
 		return fmt.Errorf("%w: it is that of node %s of cluster %s; configure the cluster, or choose another directory", ErrOtherNode, id.Node, id.Cluster)
@@ -90,7 +92,10 @@ func readIdentity(path string) (Identity, error) {
 		return Identity{}, wrap("read the node's identity", err)
 	}
 	var record identityRecord
-	if err := json.Unmarshal(text, &record); err != nil || !bytes.Equal(bytes.TrimRight(text, "\n"), record.Identity.text()) {
+	err = json.Unmarshal(text, &record)
+	// Encoding the identity again recomputes its checksum, so the comparison also verifies the checksum.
+	intact := err == nil && bytes.Equal(bytes.TrimRight(text, "\n"), record.Identity.text())
+	if !intact {
 		return Identity{}, fmt.Errorf("%w: %s is not as it was written", ErrDamaged, identityFile)
 	}
 	return record.Identity, nil
@@ -111,17 +116,17 @@ func (d *directory) identify(isNew bool, c *Cluster) error {
 	now, err := readIdentity(filepath.Join(d.path, identityFile))
 	if errors.Is(err, fs.ErrNotExist) && isNew {
 		now = newIdentity()
-		err = nil
-	}
-	if err == nil {
-		err = now.check(c)
-	}
-	if err != nil {
+	} else if err != nil {
 		return err
 	}
+	if err := now.check(c); err != nil {
+		return err
+	}
+
 	now.Epoch++
 	if c != nil {
-		now.Cluster, now.Node = c.Name, c.Self
+		now.Cluster = c.Name
+		now.Node = c.Self
 	}
 	return d.set(now)
 }
@@ -135,7 +140,8 @@ func (d *directory) identity() Identity {
 // set durably writes a new identity, and then makes it current. If the disk is too full for a new file, it overwrites
 // the old file in place. The caller must hold d.mu, or be the only user of d.
 func (d *directory) set(now Identity) error {
-	path, text := filepath.Join(d.path, identityFile), append(now.text(), '\n')
+	path := filepath.Join(d.path, identityFile)
+	text := append(now.text(), '\n')
 	err := disk.Replace(path, text)
 	if disk.IsFull(err) {
 		err = disk.Overwrite(path, text)
@@ -152,8 +158,11 @@ func (d *directory) change(f func(*Identity) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.id
-	if err := f(&now); err != nil || now == d.id {
+	if err := f(&now); err != nil {
 		return err
+	}
+	if now == d.id {
+		return nil
 	}
 	return d.set(now)
 }

@@ -110,7 +110,9 @@ func (b *inbox) take(into *batch, until *time.Timer) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	*into, b.batch = b.batch, batch{into.requests[:0], into.messages[:0], into.calls[:0], b.closing}
+	emptied := batch{requests: into.requests[:0], messages: into.messages[:0], calls: into.calls[:0], closing: b.closing}
+	*into = b.batch
+	b.batch = emptied
 }
 
 // end refuses further requests, and asks the loop to exit once it has finished the pending requests.
@@ -118,6 +120,10 @@ func (b *inbox) end() { b.put(func() { b.closing = true }) }
 
 // close refuses all further input, and returns the requests that the loop has not taken.
 func (b *inbox) close() (left []*Request) {
-	b.put(func() { b.closing, b.closed, left = true, true, b.requests })
+	b.put(func() {
+		b.closing = true
+		b.closed = true
+		left = b.requests
+	})
 	return left
 }

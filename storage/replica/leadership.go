@@ -61,10 +61,13 @@ func (l *Leadership) ReadsAtOnce() bool { return true }
 // Submit implements storage.Store.
 func (l *Leadership) Submit(b *storage.Batch, done func(error)) error {
 	r, err := l.request(b, done)
-	if err == nil && !l.machine.host.Take(r) {
-		err = l.machine.host.Refusal()
+	if err != nil {
+		return err
 	}
-	return err
+	if !l.machine.host.Take(r) {
+		return l.machine.host.Refusal()
+	}
+	return nil
 }
 
 // errSlow is returned by Enqueue while the log is slow. The caller then uses Submit and waits for its write.
@@ -83,24 +86,31 @@ func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 		return errSlow
 	}
 	r, err := l.request(b, done)
-	if err == nil && !l.machine.host.Queue(r) {
-		err = l.machine.host.Refusal()
+	if err != nil {
+		return err
 	}
-	return err
+	if !l.machine.host.Queue(r) {
+		return l.machine.host.Refusal()
+	}
+	return nil
 }
 
 // request checks b against free space and the applied state, and wraps it in a Request for the Raft loop. It returns an
 // error if b can be refused without a log entry.
 func (l *Leadership) request(b *storage.Batch, done func(error)) (*Request, error) {
-	if b.Revision == 0 && len(b.Notes) == 0 || len(b.Add) > 0 {
+	beginsTransaction := b.Revision == 0 && len(b.Notes) == 0
+	addsBranches := len(b.Add) > 0
+	if beginsTransaction || addsBranches {
 		if err := l.machine.checkSpace(b); err != nil {
 			return nil, err
 		}
 	}
 	// Lock conflicts are common, so detect them here without writing an entry. The check is repeated when the entry is
 	// applied.
-	if len(b.Add) > 0 || len(b.Notes) > 0 && b.XID != "" {
+	hasTransactionNotes := len(b.Notes) > 0 && b.XID != ""
+	if addsBranches || hasTransactionNotes {
 		if err := l.machine.state.Check(b); err != nil {
+			// Without a valid lease, the state may be outdated, so its conflict must not be reported.
 			if stale := l.Check(); stale != nil {
 				return nil, stale
 			}

@@ -41,17 +41,26 @@ func (s *Store) sendLegacyHeartbeats(to Member) {
 			continue // retry at the next tick
 		}
 		s.running.Go(func() { _, _ = io.Copy(io.Discard, nc) }) // ends when nc is closed
-		for leads := s.leads.Load(); leads != nil && err == nil; leads = s.leads.Load() {
-			err = nc.SetWriteDeadline(time.Now().Add(timeout))
-			if err == nil {
-				_, err = nc.Write(legacyHeartbeat(leads.Term(), s.config.Cluster.self()))
-			}
+		for leads := s.leads.Load(); leads != nil; leads = s.leads.Load() {
+			writeErr := s.writeLegacyHeartbeat(nc, leads.Term())
 			if !s.pause(timeout / 5) {
-				break
+				break // the store is closing
+			}
+			if writeErr != nil {
+				break // the outer loop connects again
 			}
 		}
 		_ = nc.Close() // the error does not matter: responses are ignored
 	}
+}
+
+// writeLegacyHeartbeat writes one heartbeat to nc, and gives up after the election timeout.
+func (s *Store) writeLegacyHeartbeat(nc net.Conn, term uint64) error {
+	if err := nc.SetWriteDeadline(time.Now().Add(s.config.Cluster.ElectionTimeout)); err != nil {
+		return err
+	}
+	_, err := nc.Write(legacyHeartbeat(term, s.config.Cluster.self()))
+	return err
 }
 
 // dialLegacy connects to a node with a log of format 1, using that release's handshake.
@@ -63,41 +72,63 @@ func (s *Store) dialLegacy(to Member) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	list := make([]string, len(c.Members))
-	for i, m := range c.Members {
-		list[i] = m.Name + "=" + m.Address
-	}
-	digest := crc32.Checksum([]byte(strings.Join(list, ",")+" "+c.ElectionTimeout.String()), crc32.MakeTable(crc32.Castagnoli))
-	err = nc.SetDeadline(time.Now().Add(c.ElectionTimeout))
-	if err == nil {
-		_, err = fmt.Fprintf(nc, "%s%s %08x %s %s\n", links.EarlierOpening, c.Name, digest, c.Self, to.Name)
-	}
-	const welcome = "welcome\n"
-	answer := make([]byte, len(welcome))
-	if err == nil {
-		_, err = io.ReadFull(nc, answer)
-	}
-	if err == nil && !bytes.Equal(answer, []byte(welcome)) {
-		err = links.ErrRefused
-	}
-	if err == nil {
-		err = nc.SetDeadline(time.Time{})
-	}
-	if err != nil {
+	if err := legacyHandshake(nc, c, to); err != nil {
 		return nil, errors.Join(err, nc.Close())
 	}
 	return nc, nil
 }
 
+// legacyHandshake sends the opening line of the earlier release, and waits for the target node to accept it. The
+// line includes a digest of the configured members and the election timeout.
+func legacyHandshake(nc net.Conn, c *Cluster, target Member) error {
+	members := make([]string, len(c.Members))
+	for i, m := range c.Members {
+		members[i] = m.Name + "=" + m.Address
+	}
+	settings := strings.Join(members, ",") + " " + c.ElectionTimeout.String()
+	digest := crc32.Checksum([]byte(settings), crc32.MakeTable(crc32.Castagnoli))
+
+	if err := nc.SetDeadline(time.Now().Add(c.ElectionTimeout)); err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintf(nc, "%s%s %08x %s %s\n", links.EarlierOpening, c.Name, digest, c.Self, target.Name); err != nil {
+		return err
+	}
+
+	const welcome = "welcome\n"
+	reply := make([]byte, len(welcome))
+	if _, err := io.ReadFull(nc, reply); err != nil {
+		return err
+	}
+	if !bytes.Equal(reply, []byte(welcome)) {
+		return links.ErrRefused
+	}
+	return nc.SetDeadline(time.Time{})
+}
+
 // legacyHeartbeat encodes the heartbeat of hashicorp/raft, which is an AppendEntriesRequest without entries. It
 // consists of a byte for the message type, and a MessagePack map of the request's non-zero fields.
 func legacyHeartbeat(term uint64, from Member) []byte {
-	const appendEntries, protocol = 0, 3
-	text := func(b []byte, s string) []byte {
-		return append(binary.BigEndian.AppendUint16(append(b, 0xda), uint16(len(s))), s...)
+	const (
+		appendEntries   = 0 // the message type
+		protocolVersion = 3
+		mapOfFourFields = 0x84 // MessagePack: fixmap
+		longString      = 0xda // MessagePack: str 16
+	)
+	appendString := func(b []byte, s string) []byte {
+		b = append(b, longString)
+		b = binary.BigEndian.AppendUint16(b, uint16(len(s)))
+		return append(b, s...)
 	}
-	b := append([]byte{appendEntries, 0x84}, "\xafProtocolVersion"...)
-	b = text(append(append(b, protocol), "\xa2ID"...), from.Name)
-	b = text(append(b, "\xa4Addr"...), from.Address)
-	return binary.BigEndian.AppendUint64(append(b, "\xa4Term\xcf"...), term)
+
+	// Each key is a short string, whose first byte is 0xa0 plus its length.
+	b := []byte{appendEntries, mapOfFourFields}
+	b = append(b, "\xafProtocolVersion"...)
+	b = append(b, protocolVersion)
+	b = append(b, "\xa2ID"...)
+	b = appendString(b, from.Name)
+	b = append(b, "\xa4Addr"...)
+	b = appendString(b, from.Address)
+	b = append(b, "\xa4Term\xcf"...) // 0xcf announces a 64-bit unsigned integer
+	return binary.BigEndian.AppendUint64(b, term)
 }

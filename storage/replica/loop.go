@@ -45,15 +45,19 @@ func (s *Store) loop(node *quorum.Node) error {
 		}
 		s.last.Store(s.log.Last())
 		s.dropStaleSnapshots(node.Applied().Index)
-		if wanted := s.bytesSinceSnapshot >= s.config.SnapshotBytes || node.WantsSnapshot(); wanted && s.writing == nil && now >= s.postponed {
+		wantsSnapshot := s.bytesSinceSnapshot >= s.config.SnapshotBytes || node.WantsSnapshot()
+		canSnapshot := s.writing == nil && now >= s.postponed
+		if wantsSnapshot && canSnapshot {
 			s.snapshot(node.Applied())
 		}
+
 		if todo.closing && closeBy == 0 && s.links != nil {
 			// Limit the wait for pending proposals, because followers may respond to heartbeats and still accept no
 			// entries. After the deadline, the outcome of these proposals is reported as unknown.
 			closeBy = clock() + s.config.Cluster.ElectionTimeout
 		}
-		if todo.closing && (len(s.pending) == 0 || closeBy != 0 && now >= closeBy) {
+		closeTimedOut := closeBy != 0 && now >= closeBy
+		if todo.closing && (len(s.pending) == 0 || closeTimedOut) {
 			if s.links == nil {
 				return nil // a standalone node can work out its commit index alone after a restart
 			}

@@ -234,6 +234,7 @@ func (m *Machine) Restore(r io.Reader) error { return m.state.Restore(r) }
 // Stats implements storage.Store.
 func (m *Machine) Stats() storage.Stats {
 	stats := m.state.Stats()
-	stats.Batches, stats.Entries = m.batches.Load(), m.entries.Load()
+	stats.Batches = m.batches.Load()
+	stats.Entries = m.entries.Load()
 	return stats
 }

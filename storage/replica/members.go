@@ -83,10 +83,13 @@ func (s *Store) reconcile(leads *Leadership) error {
 // storage.ErrMoved.
 func (v *View) noteMoves(ctx context.Context, leads *Leadership) error {
 	for _, m := range v.Wanted {
-		if now := v.found(m); v.named && now != m {
-			if err := leads.SwapNote(ctx, m.Address, storage.Note{Kind: noteMember, Key: m.Name, Value: now.Address}); err != nil {
-				return err
-			}
+		current := v.found(m)
+		if !v.named || current == m {
+			continue
+		}
+		note := storage.Note{Kind: noteMember, Key: m.Name, Value: current.Address}
+		if err := leads.SwapNote(ctx, m.Address, note); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -136,5 +139,6 @@ func (s *Store) WishMember(name, address string) (wish storage.Note, before stri
 // WishLeader builds the note that asks the current leader to transfer leadership to the named node. It also returns the
 // note's current value, like WishMember. The note has no effect after the current term.
 func (s *Store) WishLeader(name string) (wish storage.Note, before string) {
-	return storage.Note{Kind: noteLeader, Value: strconv.FormatUint(s.Role().Term, 10) + " " + name}, s.state.Note(noteLeader, "")
+	request := strconv.FormatUint(s.Role().Term, 10) + " " + name
+	return storage.Note{Kind: noteLeader, Value: request}, s.state.Note(noteLeader, "")
 }

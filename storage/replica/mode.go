@@ -43,17 +43,21 @@ func (s *Store) reads() shared.Reads {
 // applyWithRetry applies a Batch on a node in Copy mode. If the node loses the leadership, it retries once it leads
 // again.
 func (s *Store) applyWithRetry(ctx context.Context, b *storage.Batch) error {
-	// doubted is true once an attempt has ended with an unknown outcome.
-	for doubted := false; ; {
+	outcomeUnknown := false // whether an earlier attempt may have applied b
+	for {
 		err := shared.Apply(ctx, b, s.Submit)
-		lost := errors.Is(err, storage.ErrLeadLost)
-		switch {
-		case doubted && errors.Is(err, storage.ErrMoved):
+		if outcomeUnknown && errors.Is(err, storage.ErrMoved) {
 			return nil // an earlier attempt has applied b
-		case !lost && !errors.Is(err, storage.ErrUnavailable) || s.Err() != nil || ctx.Err() != nil:
+		}
+		leadershipLost := errors.Is(err, storage.ErrLeadLost)
+		retryable := leadershipLost || errors.Is(err, storage.ErrUnavailable)
+		if !retryable || s.Err() != nil || ctx.Err() != nil {
 			return err
 		}
-		doubted = doubted || lost
+		if leadershipLost {
+			outcomeUnknown = true
+		}
+
 		s.pause(20 * time.Millisecond) // s.leadership may still hold the leadership that was just lost
 		if _, e := s.Lead(ctx); e != nil {
 			return errors.Join(err, e)
@@ -94,9 +98,13 @@ func (s *Store) Return() (err error) {
 // the connection may be closed before the message is read.
 func (s *Store) notifyCopyDone(m Member) error {
 	const patience = 10 * time.Second
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		_, err := s.links.Ask(context.Background(), m, links.Copied)
-		if err == nil || time.Since(began) > patience || !s.pause(s.config.Cluster.ElectionTimeout/4) {
+		if err == nil {
+			return nil
+		}
+		if time.Since(began) > patience || !s.pause(s.config.Cluster.ElectionTimeout/4) {
 			return err
 		}
 	}

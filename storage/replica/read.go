@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -69,7 +70,7 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 	if progress == nil {
 		progress = func(int64, int64) {}
 	}
-	found := &Found{Format: string(format[:len(format)-1]), State: memory.New()}
+	found := &Found{Format: strings.TrimSuffix(string(format), "\n"), State: memory.New()}
 	return found, found.read(ctx, dir, progress)
 }
 
@@ -107,30 +108,36 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	}
 	f.Last = base.Index
 	f.LastAt = at
-	log, err := journal.Look(filepath.Join(dir, logDir))
+
+	// If the log is damaged, the entries before the damage are still applied, and the damage is reported afterwards.
+	log, logErr := journal.Look(filepath.Join(dir, logDir))
 	defer func() { _ = log.Close() }() // nothing was written
-	if err != nil && !errors.Is(err, ErrDamaged) {
+	if logErr != nil && !errors.Is(logErr, ErrDamaged) {
+		return logErr
+	}
+	if logErr == nil {
+		// Check that the log continues where the snapshot ends.
+		if logBase := log.Base(); logBase.Index > max(base.Index, quorum.Beginning) {
+			if damage != nil {
+				return damage
+			}
+			return fmt.Errorf("%w: the log begins with entry %d, and the newest snapshot ends with %d", ErrDamaged, logBase.Index+1, base.Index)
+		}
+		if f.Identity.lostLog(log.Last()) || log.State().Term < base.Term {
+			return errLostLog
+		}
+	}
+
+	if err := f.apply(ctx, log, base, progress); err != nil {
 		return err
 	}
-	if begins := log.Base(); err == nil && begins.Index > max(base.Index, quorum.Beginning) {
-		if damage != nil {
-			return damage
-		}
-		return fmt.Errorf("%w: the log begins with entry %d, and the newest snapshot ends with %d", ErrDamaged, begins.Index+1, base.Index)
-	}
-	if err == nil && (f.Identity.lostLog(log.Last()) || log.State().Term < base.Term) {
-		return errLostLog
-	}
-	if read := f.apply(ctx, log, base, progress); read != nil {
-		return read
-	}
-	if err != nil {
+	if logErr != nil {
 		if last := log.Beyond(); last.Index > 0 {
 			f.LostTo = last.Index
 			batches, _ := batchesOf(&last) // if decoding fails, LostAt stays unknown
 			f.LostAt = latestOf(batches, time.Time{})
 		}
-		return err
+		return logErr
 	}
 	f.Torn = log.Torn
 	f.Complete = true
@@ -139,10 +146,14 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 
 // apply applies the entries after the snapshot base to f.State, as a server does at startup.
 func (f *Found) apply(ctx context.Context, log *journal.Looked, base journal.Base, progress func(done, total int64)) error {
-	if term, err := log.Term(base.Index); base.Index > 0 && (err != nil || term != base.Term) {
+	term, err := log.Term(base.Index)
+	logHasBase := err == nil && term == base.Term
+	if base.Index > 0 && !logHasBase {
 		return nil // The snapshot came from a leader and supersedes this log, which was about to be reset.
 	}
-	first, last := max(log.First(), base.Index+1), log.Last()
+
+	first := max(log.First(), base.Index+1)
+	last := log.Last()
 	total := log.Bytes()
 	for next := first; next <= last; {
 		if err := ctx.Err(); err != nil {
@@ -158,7 +169,8 @@ func (f *Found) apply(ctx context.Context, log *journal.Looked, base journal.Bas
 				return fmt.Errorf("%w: log entry %d: %w", ErrDamaged, e.Index, err)
 			}
 			f.State.ApplyAll(batches, make([]error, len(batches)))
-			f.Last, f.LastAt = e.Index, latestOf(batches, f.LastAt)
+			f.Last = e.Index
+			f.LastAt = latestOf(batches, f.LastAt)
 		}
 		next += uint64(len(entries))
 		progress(total*int64(next-first)/int64(last+1-first), total) // estimate the bytes from the share of entries
@@ -195,7 +207,9 @@ type Unconverted struct {
 // OpenUnconverted loads the format 1 directory of a standalone server. For any other directory, it returns nil and no
 // error.
 func OpenUnconverted(ctx context.Context, dir string) (*Unconverted, error) {
-	if format, err := bounded.Text.ReadFile(filepath.Join(dir, formatFile)); err != nil || string(format) != format1.Text {
+	format, err := bounded.Text.ReadFile(filepath.Join(dir, formatFile))
+	isFormat1 := err == nil && string(format) == format1.Text
+	if !isFormat1 {
 		return nil, nil // Open will report the problem, if there is one
 	}
 	lock, err := lockForReading(dir)
@@ -203,8 +217,11 @@ func OpenUnconverted(ctx context.Context, dir string) (*Unconverted, error) {
 		return nil, err
 	}
 	found, err := readFormat1(ctx, dir, nil)
-	if err != nil || found.Identity.Node != "" { // the log of one cluster node may be incomplete, or have uncommitted entries
+	if err != nil {
 		return nil, errors.Join(err, lock.close())
+	}
+	if found.Identity.Node != "" { // the log of one cluster node may be incomplete, or have uncommitted entries
+		return nil, lock.close()
 	}
 	return &Unconverted{found.State, lock}, nil
 }

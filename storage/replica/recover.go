@@ -37,28 +37,32 @@ func (s *Store) recover() error {
 	began := time.Now()
 	self := s.config.Cluster.Self
 	leaderless := began // the last time at which no node reported a leader
-	for told := false; ; {
+	told := false
+	for {
 		survivors, before, all := s.survivors()
 		theirs, lacks := majority(survivors)
+
 		// A leader proves that a majority exists, even if this node cannot reach that majority. But the leader must
 		// last long enough that it cannot still be relying on the lost directories.
 		led := slices.ContainsFunc(survivors, func(h links.Hello) bool { return h.HasLeader })
 		if !led {
 			leaderless = time.Now()
-		} else if theirs.Log != "" && time.Since(leaderless) > leaderProofTimeouts*s.config.Cluster.ElectionTimeout {
-			lacks = 0
 		}
-		if lacks <= 0 || !led && len(theirs.Voters) > 0 && itsTurn(lacks, before, all, time.Since(began)) {
+		leaderProvesMajority := led && theirs.Log != "" && time.Since(leaderless) > leaderProofTimeouts*s.config.Cluster.ElectionTimeout
+		if lacks <= 0 || leaderProvesMajority {
+			s.config.Logger.Warn("this node does not recover, as a majority of the cluster has its logs: it gets the log as a new node, and then its vote; omit --cluster-recover", "node", self)
+			return s.dir.join(theirs.Log) // join as a new node
+		}
+
+		votersKnown := len(theirs.Voters) > 0
+		if !led && votersKnown && itsTurn(lacks, before, all, time.Since(began)) {
 			id := theirs.Voters[self]
-			if lacks <= 0 {
-				s.config.Logger.Warn("this node does not recover, as a majority of the cluster has its logs: it gets the log as a new node, and then its vote; omit --cluster-recover", "node", self)
-				id = 0
-			}
 			if id == 0 {
-				return s.dir.join(theirs.Log) // join as a new node
+				return s.dir.join(theirs.Log) // this node had no vote, so it joins as a new node
 			}
 			return s.replace(id, &theirs)
 		}
+
 		if !told {
 			told = true
 			s.config.Logger.Info("this node is recovering: it waits for a node that has the cluster's log, and for a while for the nodes that do not answer, as they may have it, too",
@@ -124,7 +128,8 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 		if recovers && m.Name < s.config.Cluster.Self {
 			before++
 		}
-		answered[m.Name] = err == nil || recovers || errors.Is(err, links.ErrRefused) && theirs.Log == ""
+		refusedWithoutLog := errors.Is(err, links.ErrRefused) && theirs.Log == ""
+		answered[m.Name] = err == nil || recovers || refusedWithoutLog
 		if err == nil && theirs.Log != "" {
 			with = append(with, theirs)
 		}
@@ -163,7 +168,12 @@ func majority(nodes []links.Hello) (says links.Hello, lacks int) {
 // replace makes this node adopt id, the Raft id of its lost directory, and join the survivor's log.
 func (s *Store) replace(id uint64, survivor *links.Hello) error {
 	s.config.Logger.Warn("this node votes in the place of its lost directory; entries that were only on lost disks are lost", "node", s.config.Cluster.Self, "of", survivor.Name)
-	if err := s.dir.change(func(mine *Identity) error { mine.NodeID, mine.Log = idText(id), survivor.Log; return nil }); err != nil {
+	err := s.dir.change(func(mine *Identity) error {
+		mine.NodeID = idText(id)
+		mine.Log = survivor.Log
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	// Wait before voting: the lost directory may have promised a leader not to vote for another node for this long.

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -48,11 +47,17 @@ func (s *Store) Save() (*Saved, error) {
 	if s.Identity().Log == "" { // without a log, the Raft loop may not be running to handle the call
 		return nil, nothing
 	}
-	for want := uint64(0); ; { // want is the applied index at the time of the call
+
+	// Wait for a snapshot that covers wantIndex, the applied index at the time of the call. A snapshot that is already
+	// being written may end earlier, so this can take more than one iteration.
+	var want uint64
+	for {
 		var newest journal.Base
 		var w *pendingSnapshot
 		err := s.callInLoop(context.Background(), func(n *quorum.Node) error {
-			want = cmp.Or(want, n.Applied().Index)
+			if want == 0 {
+				want = n.Applied().Index
+			}
 			if s.writing == nil && n.Snapshot().Index < want {
 				s.snapshot(n.Applied())
 			}
@@ -92,10 +97,11 @@ func (p *peer) Content(m *raftpb.Snapshot) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
+	wholeFile := io.NewSectionReader(f.file, 0, math.MaxInt64) // including the header and the checksum
 	return struct {
 		io.Reader
 		io.Closer
-	}{io.NewSectionReader(f.file, 0, math.MaxInt64), f}, nil // send the whole file, including header and checksum
+	}{wholeFile, f}, nil
 }
 
 // openSnapshot opens a snapshot file and reads its header. onClose is called when the result is closed, or if opening
@@ -117,13 +123,19 @@ func (f *Saved) damaged(why error) error {
 	return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, filepath.Base(f.file.Name()), why)
 }
 
+// maxBaseBytes limits the encoded journal.Base in a snapshot's header, so that a damaged length cannot cause a huge
+// allocation.
+const maxBaseBytes = 1 << 16
+
 // head reads the header of the file, and leaves f.in positioned at the state.
 func (f *Saved) head() error {
 	info, err := f.file.Stat()
 	if err != nil {
 		return err
 	}
-	f.in = bufio.NewReaderSize(io.TeeReader(io.LimitReader(f.file, info.Size()-crc64.Size), f.sum), 1<<16)
+	beforeChecksum := io.LimitReader(f.file, info.Size()-crc64.Size)
+	f.in = bufio.NewReaderSize(io.TeeReader(beforeChecksum, f.sum), 1<<16)
+
 	mark := make([]byte, len(snapshotMark))
 	if _, err := io.ReadFull(f.in, mark); err != nil {
 		return err
@@ -137,9 +149,13 @@ func (f *Saved) head() error {
 		return err
 	}
 	f.At = time.UnixMilli(int64(millis))
+
 	length, err := binary.ReadUvarint(f.in)
-	if err != nil || length > 1<<16 {
+	if err != nil {
 		return errors.Join(err, io.ErrUnexpectedEOF)
+	}
+	if length > maxBaseBytes {
+		return io.ErrUnexpectedEOF
 	}
 	described := make([]byte, length)
 	_, err = io.ReadFull(f.in, described)
@@ -190,22 +206,26 @@ func readSnapshot(path string, restore func(io.Reader) error) (base journal.Base
 	}
 	defer f.Close()
 	restored := restore(f.in)
-	err = f.check()
-	if err == nil && restored != nil { // prefer a checksum error: it explains why restore failed
-		err = f.damaged(restored)
+	if err := f.check(); err != nil { // prefer a checksum error: it explains why restore failed
+		return f.base, f.At, err
 	}
-	return f.base, f.At, err
+	if restored != nil {
+		return f.base, f.At, f.damaged(restored)
+	}
+	return f.base, f.At, nil
 }
 
 // readNewestSnapshot calls readSnapshot on the newest snapshot in dir, after leaving out the newest skip snapshots. If
 // there is no such snapshot, it returns zero values and no error.
 func readNewest(dir string, but int, restore func(io.Reader) error) (base journal.Base, at time.Time, err error) {
 	names, err := listSnapshots(dir)
-	names = names[min(but, len(names)):]
-	if err != nil || len(names) == 0 {
+	if err != nil {
 		return base, at, err
 	}
-	base, at, err = readSnapshot(filepath.Join(dir, names[0]), restore)
+	if but >= len(names) {
+		return base, at, nil
+	}
+	base, at, err = readSnapshot(filepath.Join(dir, names[but]), restore)
 	if err != nil {
 		err = fmt.Errorf("%w; first move this file elsewhere and try again, as the log may have all since the snapshot before it, or since the beginning", err)
 	}

@@ -74,7 +74,12 @@ func (s *Store) snapshot(base journal.Base) {
 	s.writing = w
 	s.running.Go(func() {
 		w.err = writeSnapshot(s.snapshotDir(), base, at, func(to io.Writer) error {
-			return content.Write(&throttledWriter{to: to, rest: func() { s.pause(snapshotRest) }, dir: s.dir.path, keeps: 2 * s.config.SegmentBytes})
+			return content.Write(&throttledWriter{
+				to:    to,
+				rest:  func() { s.pause(snapshotRest) },
+				dir:   s.dir.path,
+				keeps: 2 * s.config.SegmentBytes,
+			})
 		})
 		content.Release() // release first, because the loop may start the next snapshot immediately
 		if w.err == nil {
@@ -84,7 +89,8 @@ func (s *Store) snapshot(base journal.Base) {
 			s.writing = nil
 			switch {
 			case disk.IsFull(w.err): // try again later; the next snapshot covers these entries too
-				s.bytesSinceSnapshot, s.postponed = s.bytesSinceSnapshot+grown, clock()+snapshotRetryDelay
+				s.bytesSinceSnapshot += grown
+				s.postponed = clock() + snapshotRetryDelay
 				s.config.Logger.Warn("the disk has no room for a snapshot, and the log grows until it has: make room",
 					"dir", s.dir.path, "tries again in", snapshotRetryDelay, "cause", w.err)
 			case w.err != nil:
@@ -140,15 +146,7 @@ func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.
 	if err != nil {
 		return err
 	}
-	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
-	out := io.MultiWriter(disk.Paced(file), sum)
-	_, err = out.Write(snapshotHead(base, at))
-	if err == nil {
-		err = content(out)
-	}
-	if err == nil {
-		_, err = file.Write(sum.Sum(nil))
-	}
+	err = encodeSnapshot(file, base, at, content)
 	err = errors.Join(err, file.Sync(), file.Close())
 	if err != nil {
 		return errors.Join(err, os.Remove(path+unfinished)) // the log may need the space
@@ -159,10 +157,26 @@ func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.
 	return disk.SyncNames(dir)
 }
 
+// encodeSnapshot writes the header, the state and their checksum to file.
+func encodeSnapshot(file *os.File, base journal.Base, at time.Time, writeState func(io.Writer) error) error {
+	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
+	out := io.MultiWriter(disk.Paced(file), sum)
+	if _, err := out.Write(snapshotHead(base, at)); err != nil {
+		return err
+	}
+	if err := writeState(out); err != nil {
+		return err
+	}
+	_, err := file.Write(sum.Sum(nil))
+	return err
+}
+
+// snapshotHeader encodes the part of a snapshot file that precedes the state.
 func snapshotHead(base journal.Base, at time.Time) []byte {
 	described := base.Append(nil)
 	head := binary.AppendUvarint([]byte(snapshotMark), uint64(at.UnixMilli()))
-	return append(binary.AppendUvarint(head, uint64(len(described))), described...)
+	head = binary.AppendUvarint(head, uint64(len(described)))
+	return append(head, described...)
 }
 
 // listSnapshots returns the file names of the complete snapshots in dir, newest first.
@@ -230,8 +244,11 @@ func (s *Store) restore() error {
 		return err
 	}
 	s.restored, _, err = readNewest(s.snapshotDir(), 0, s.state.Restore)
-	if err != nil || s.restored.Index == 0 {
+	if err != nil {
 		return err
+	}
+	if s.restored.Index == 0 {
+		return nil // there is no snapshot
 	}
 	s.observer.Restored(s.restored.Index)
 	// The previous process may have ended before the snapshot's name was durable. Sync it now, because the log may be
@@ -254,14 +271,14 @@ func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	a := receivedSnapshot{base, file.Name(), memory.New()}
+	a := receivedSnapshot{base: base, path: file.Name(), state: memory.New()}
 	// No space is reserved here, because the old snapshots and the log free more space than the new snapshot takes.
 	_, err = io.Copy(disk.Paced(file), content)
 	err = errors.Join(err, file.Sync(), file.Close())
-	if err == nil {
-		err = s.check(&a)
-	}
 	if err != nil {
+		return errors.Join(err, os.Remove(a.path))
+	}
+	if err := s.check(&a); err != nil {
 		return errors.Join(err, os.Remove(a.path))
 	}
 	s.inbox.call(func(*quorum.Node) { s.arrived = append(s.arrived, a) })
@@ -279,11 +296,14 @@ func (s *Store) check(a *receivedSnapshot) error {
 		// and again.
 		s.fail(err)
 	}
-	if err == nil && !bytes.Equal(base.Append(nil), a.base.Append(nil)) {
-		err = fmt.Errorf("%w: the snapshot ends with entry %d of term %d, and was announced with entry %d of term %d or other members",
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(base.Append(nil), a.base.Append(nil)) { // compare the encodings, which include the members
+		return fmt.Errorf("%w: the snapshot ends with entry %d of term %d, and was announced with entry %d of term %d or other members",
 			journal.ErrDamaged, base.Index, base.Term, a.base.Index, a.base.Term)
 	}
-	return err
+	return nil
 }
 
 // install replaces the state with the received snapshot that ends at base. It also gives the file its final name, so

@@ -49,16 +49,16 @@ func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
 	data := f.store.dir.path
 	spare := filepath.Join(data, spareFile)
 	info, err := os.Stat(spare)
-	if err == nil && info.Size() < size {
-		err = syscall.ENOSPC
-	}
-	if err == nil {
-		err = os.Rename(spare, filepath.Join(string(f.Directory), name))
-	}
-	if err == nil {
-		err = errors.Join(disk.SyncNames(string(f.Directory)), disk.SyncNames(data))
-	}
 	if err != nil {
+		return nil, err
+	}
+	if info.Size() < size {
+		return nil, syscall.ENOSPC
+	}
+	if err := os.Rename(spare, filepath.Join(string(f.Directory), name)); err != nil {
+		return nil, err
+	}
+	if err := errors.Join(disk.SyncNames(string(f.Directory)), disk.SyncNames(data)); err != nil {
 		return nil, err
 	}
 	f.store.config.Logger.Warn("the disk is full, and the log is using its reserved space: free some space, or the server stops when the reserve is used up", "dir", data)
@@ -84,22 +84,34 @@ func (s *Store) keepSpare() error {
 	size := s.config.SegmentBytes
 	spare := filepath.Join(dir, spareFile)
 	if _, err := os.Stat(spare); !errors.Is(err, fs.ErrNotExist) {
+		return err // nil if the file exists
+	}
+	free, err := disk.FreeBytes(dir)
+	if err != nil {
 		return err
 	}
-	if free, err := disk.FreeBytes(dir); err != nil || free < s.config.ReserveBytes+size {
-		return err
+	if free < s.config.ReserveBytes+size {
+		return nil
 	}
-	file, err := journal.Directory(dir).Create(spareFile+unfinished, size)
-	if err == nil {
-		err = file.Close()
-	}
-	if err == nil {
-		err = os.Rename(spare+unfinished, spare)
-	}
+
+	err = createSpare(dir, size)
 	if disk.IsFull(err) {
 		return nil // other programs have taken the space meanwhile
 	}
 	return wrap("make the file "+spare, err)
+}
+
+// createSpare preallocates the spare file in dir. The file gets its final name only when it is complete.
+func createSpare(dir string, size int64) error {
+	file, err := journal.Directory(dir).Create(spareFile+unfinished, size)
+	if err != nil {
+		return err
+	}
+	if err := file.Close(); err != nil {
+		return err
+	}
+	spare := filepath.Join(dir, spareFile)
+	return os.Rename(spare+unfinished, spare)
 }
 
 // spaceNeeded returns a message that says how much free space a new store needs in order to accept transactions.
@@ -110,8 +122,9 @@ func (c *Config) spaceNeeded() string {
 		log += c.SegmentBytes // the spare file
 	}
 	logMiB := log>>20 + 1 // 1 MiB extra for the small files
+	reserveMiB := reserve >> 20
 	text := fmt.Sprintf("the store needs %d MiB of free space (%d for its log, %d for disk-reserve-mib)",
-		logMiB+reserve>>20, logMiB, reserve>>20)
+		logMiB+reserveMiB, logMiB, reserveMiB)
 	if free, err := disk.FreeBytes(c.Dir); err == nil {
 		text += fmt.Sprintf(", and the disk has %d", free>>20)
 	}

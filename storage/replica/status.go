@@ -39,7 +39,8 @@ func (s *clusterStatus) wake() {
 func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) error {
 	for {
 		s.status.mu.Lock()
-		changed, done := s.status.changed, holds(&s.status)
+		done := holds(&s.status)
+		changed := s.status.changed
 		s.status.mu.Unlock()
 		if done {
 			return nil
@@ -117,12 +118,19 @@ func (s *Store) currentView() View {
 	s.readsUntracked.Store(!v.readsNoted || v.downgraded(tracksReads))
 	s.ungrouped.Store(!v.groupsNoted || v.downgraded(readsLockGroups))
 	s.exclusiveOnly.Store(!v.sharingNoted || v.downgraded(readsSharedLocks))
+
 	for _, p := range v.peers {
-		leads := p.ID == now.Leader && p.ID != 0 || p.Name == v.Names[now.Leader]
-		if leads && (p.Name != c.Self || now.Leads != nil) {
+		hasLeaderID := p.ID != 0 && p.ID == now.Leader
+		hasLeaderName := p.Name == v.Names[now.Leader]
+		if !hasLeaderID && !hasLeaderName {
+			continue
+		}
+		// This node counts as the leader only once it may act as the leader: see Store.Leader.
+		if p.Name != c.Self || now.Leads != nil {
 			v.leader = p.Member
 		}
 	}
+
 	if before := &s.status.view; before.leader != v.leader || before.named != v.named {
 		s.status.wake()
 	}
@@ -137,16 +145,20 @@ func (s *Store) leaderView(ctx context.Context) (View, error) {
 	v.Answers = map[string]uint64{}
 	v.Behind = map[uint64]uint64{}
 	var silent []uint64
-	if err := s.callInLoop(ctx, func(n *quorum.Node) error {
-		v.Now, v.settled, silent = n.Applied().Members, n.Settled(), n.Silent()
+	err := s.callInLoop(ctx, func(n *quorum.Node) error {
+		v.Now = n.Applied().Members
+		v.settled = n.Settled()
+		silent = n.Silent()
 		n.Behind(v.Behind)
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return View{}, err
 	}
 	for _, p := range v.peers {
 		calls := p.Calls > 0 && p.ID != 0 && !v.wants(p.Name) // a node that is being removed may still need the leader
-		if (p.Away == nil || calls) && !slices.Contains(silent, p.ID) {
+		connected := p.Away == nil || calls
+		if connected && !slices.Contains(silent, p.ID) {
 			v.Answers[p.Name] = p.ID
 		}
 	}
@@ -235,11 +247,7 @@ func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 	if _, err := s.currentLeadership(); err != nil {
 		return nil, err
 	}
-	v, err := s.leaderView(ctx)
-	for tries := 0; err == nil && !v.settled && tries < 100 && s.pause(s.config.Cluster.ElectionTimeout/100); tries++ {
-		// Wait for a membership change to settle: an operator who sees it reported as done may stop any node.
-		v, err = s.leaderView(ctx)
-	}
+	v, err := s.settledLeaderView(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -257,10 +265,31 @@ func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 		}
 		// A node votes if its current directory is a voter. If the node does not respond, any directory that was
 		// recorded under its name counts.
-		p.Votes = slices.ContainsFunc(v.Now.Voters, func(voter uint64) bool { return voter == id || !answers && v.Names[voter] == m.Name })
+		p.Votes = slices.ContainsFunc(v.Now.Voters, func(voter uint64) bool {
+			return voter == id || (!answers && v.Names[voter] == m.Name)
+		})
 		parts = append(parts, p)
 	}
 	return parts, nil
+}
+
+// settledLeaderView is like leaderView, but first waits for a membership change to settle, because an operator who sees
+// the change reported as done may stop any node. After about one election timeout, or if the store is closing, it
+// returns the unsettled view.
+func (s *Store) settledLeaderView(ctx context.Context) (View, error) {
+	const maxRetries = 100
+	for retries := 0; ; retries++ {
+		v, err := s.leaderView(ctx)
+		if err != nil {
+			return View{}, err
+		}
+		if v.settled || retries == maxRetries {
+			return v, nil
+		}
+		if !s.pause(s.config.Cluster.ElectionTimeout / maxRetries) {
+			return v, nil
+		}
+	}
 }
 
 // HasVote reports whether this node is a voter in a stable configuration, as far as it knows. Stable means that no
@@ -291,8 +320,11 @@ func (p *peer) Admit(theirs *links.Hello) error {
 		return errRecovers
 	case !v.named || theirs.Duty != links.Serve || v.wants(theirs.Name):
 		return nil
-	case theirs.Log != "" && (leads == nil || leads.Check() != nil || slices.Contains(v.parts(), theirs.ID)):
-		return nil
+	case theirs.Log != "":
+		hasLease := leads != nil && leads.Check() == nil
+		if !hasLease || slices.Contains(v.parts(), theirs.ID) {
+			return nil
+		}
 	}
 	return fmt.Errorf("%w: nobody has added it, or it was removed; to have it take part, run on any node: qiao cluster add %.64s=%.300s", links.ErrStranger, theirs.Name, theirs.Address)
 }
@@ -303,7 +335,10 @@ func (p *peer) Admit(theirs *links.Hello) error {
 func (s *Store) Outside() bool {
 	peers := s.links.Peers()
 	isNew := s.Identity().Log == ""
-	return slices.ContainsFunc(peers, func(p links.Peer) bool { return p.Excludes || isNew && errors.Is(p.Away, links.ErrUnheard) })
+	return slices.ContainsFunc(peers, func(p links.Peer) bool {
+		notContactedYet := errors.Is(p.Away, links.ErrUnheard)
+		return p.Excludes || (isNew && notContactedYet)
+	})
 }
 
 // hangsAfter is how long a leader may be blocked on its disk after its lease has expired, before Hangs reports it.
@@ -318,7 +353,12 @@ const hangsAfter = time.Second
 func (s *Store) Hangs() bool {
 	leads := s.leads.Load()
 	now := clock()
-	return leads != nil && min(leads.term.Overdue(now), now-time.Duration(s.now.Load())) > hangsAfter
+	if leads == nil {
+		return false
+	}
+	leaseExpiredFor := leads.term.Overdue(now)
+	loopBlockedFor := now - time.Duration(s.now.Load())
+	return leaseExpiredFor > hangsAfter && loopBlockedFor > hangsAfter
 }
 
 // stalledAfter is how long one round of the Raft loop may take before the store counts as unavailable. Even an idle

@@ -141,10 +141,13 @@ func Open(config Config) (*Store, error) {
 			return nil, err
 		}
 	}
+
 	began := time.Now()
-	defer time.AfterFunc(slowOpenThreshold, func() {
+	slowOpenTimer := time.AfterFunc(slowOpenThreshold, func() {
 		config.Logger.Info("the store is still being opened: it reads its log, or waits for a busy disk", "dir", config.Dir)
-	}).Stop()
+	})
+	defer slowOpenTimer.Stop()
+
 	dir, err := openDirectory(&config)
 	if err != nil {
 		return nil, wrap("open the store", config.advise(err))
@@ -156,7 +159,8 @@ func Open(config Config) (*Store, error) {
 	}
 	s.close = sync.OnceValue(s.end)
 	s.Machine = NewMachine((*nodeHost)(s))
-	s.localReads, s.Reads = s.state, s.reads()
+	s.localReads = s.state
+	s.Reads = s.reads()
 	s.disk = disk.NewReserve(config.Dir, config.ReserveBytes, config.Logger)
 	s.memory = memory.NewReserve(s.state, config.Logger)
 	s.Machine.checkSpace = s.checkSpace
@@ -235,30 +239,34 @@ func (s *Store) open() (err error) {
 	s.remover, err = disk.NewRemover(filepath.Join(s.dir.path, removedDir), func(err error) {
 		s.config.Logger.Warn("old files cannot be removed now", "cause", err)
 	})
-	if err == nil {
-		err = s.restore()
-	}
 	if err != nil {
 		return err
 	}
+	if err := s.restore(); err != nil {
+		return err
+	}
+
 	files := journal.Disk(logFiles{journal.Directory(s.dir.logPath()), s})
 	if s.config.wrapDisk != nil {
 		files = s.config.wrapDisk(files)
 	}
 	s.log, err = journal.Open(files, journal.Options{SegmentBytes: s.config.SegmentBytes, Logger: s.config.Logger})
-	if err == nil {
-		_, err = quorum.StartingPoint(s.log, s.restored)
-	}
-	if err == nil && s.Identity().lostLog(s.log.Last()) {
-		err = errLostLog
-	}
-	if err == nil && s.log.Last() > 0 {
-		// the previous process may have ended after creating the log, but before recording its name
-		err = s.dir.bootstrap(func() error { return nil })
-	}
 	if err != nil {
 		return err
 	}
+	if _, err := quorum.StartingPoint(s.log, s.restored); err != nil {
+		return err
+	}
+	if s.Identity().lostLog(s.log.Last()) {
+		return errLostLog
+	}
+	if s.log.Last() > 0 {
+		// The previous process may have ended after creating the log, but before recording its name.
+		if err := s.dir.bootstrap(func() error { return nil }); err != nil {
+			return err
+		}
+	}
+
 	if err := dropFormat1(s.dir.path, s.remover); err != nil { // safe only now that the converted files have been read
 		s.config.Logger.Warn("the files of format 1 cannot be removed now", "cause", err)
 	}

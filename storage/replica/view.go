@@ -197,19 +197,29 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 	if coming {
 		return changes
 	}
+
+	// Remove the learners whose node now has another directory, or is neither wanted nor responding.
 	for _, id := range v.Now.Learners {
-		current := v.Answers[v.Names[id]]
-		if current != id && (current != 0 || !v.wants(v.Names[id])) {
+		name := v.Names[id]
+		current := v.Answers[name] // 0 if the node does not respond
+		if current == id {
+			continue
+		}
+		if current != 0 || !v.wants(name) {
 			change(raftpb.ConfChangeRemoveNode, id)
 		}
 	}
-	voters, answer := 0, 0 // the voters that remain, and how many of them respond
+
+	// Demote the unwanted voters that respond, and remove the other unwanted voters.
+	voters := 0 // the voters that remain
+	answer := 0 // the remaining voters that respond
 	for _, id := range v.Now.Voters {
 		name := v.Names[id]
 		answers := v.Answers[name] == id
+		mayBelongToWantedNode := name == "" && !v.isNobodys()
+		isLeader := id == v.Answers[v.Self] // a leader that is being removed transfers leadership first
 		switch {
-		case v.wants(name) || name == "" && !v.isNobodys() || id == v.Answers[v.Self]:
-			// a leader that is being removed transfers leadership first
+		case v.wants(name), mayBelongToWantedNode, isLeader:
 			voters++
 			if answers {
 				answer++
@@ -232,8 +242,11 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 // so, a voter without a name belongs to no node, and can be removed: its directory was lost before a leader recorded
 // its owner.
 func (v *View) isNobodys() bool {
-	return !slices.ContainsFunc(v.Wanted, func(m Member) bool {
-		current, answers := v.Answers[m.Name]
-		return !answers || v.Names[current] != m.Name || !slices.Contains(v.Now.Voters, current)
-	})
+	for _, m := range v.Wanted {
+		current, responds := v.Answers[m.Name]
+		if !responds || v.Names[current] != m.Name || !slices.Contains(v.Now.Voters, current) {
+			return false
+		}
+	}
+	return true
 }

@@ -15,7 +15,9 @@ func CheckBegin(b *storage.Batch) error {
 	if b.Revision != 0 {
 		return nil
 	}
-	if _, id, err := xid.Parse(b.XID); err != nil || b.Global == nil || id != b.Global.ID {
+	_, id, err := xid.Parse(b.XID)
+	valid := err == nil && b.Global != nil && id == b.Global.ID
+	if !valid {
 		return fmt.Errorf("%w: %q does not begin a transaction: want a global record with the id that ends the XID", storage.ErrInvalidBatch, b.XID)
 	}
 	return nil
@@ -72,11 +74,19 @@ func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.
 // A row belongs to the first branch that locks it, so neither operation moves a row to another branch.
 func Untouched(s *storage.State, b *storage.Batch) int {
 	n := len(s.Branches) - len(b.Remove)
-	switch {
-	case n <= 0, b.Finish != nil, b.UnlockAll, len(b.Unlock) > 0, len(b.Add) > 0 && len(b.Remove) > 0,
-		b.Global != nil && Rolls(b.Global.Status) != Rolls(s.Global.Status),
-		slices.ContainsFunc(s.Branches[n:], func(last storage.Branch) bool { return !slices.Contains(b.Remove, last.ID) }):
+	if n <= 0 {
 		return 0
+	}
+	releasesLocks := b.Finish != nil || b.UnlockAll || len(b.Unlock) > 0
+	addsAndRemoves := len(b.Add) > 0 && len(b.Remove) > 0
+	changesRollbackMark := b.Global != nil && Rolls(b.Global.Status) != Rolls(s.Global.Status)
+	if releasesLocks || addsAndRemoves || changesRollbackMark {
+		return 0
+	}
+	for i := n; i < len(s.Branches); i++ {
+		if !slices.Contains(b.Remove, s.Branches[i].ID) {
+			return 0 // the removed branches are not the last branches
+		}
 	}
 	return n
 }

@@ -38,6 +38,7 @@ func (c *Counts) Stats(timeout time.Duration, ready bool, ask func(context.Conte
 	} else {
 		stats = storage.Stats{}
 	}
-	stats.Batches, stats.Entries = c.Batches.Load(), c.Entries.Load()
+	stats.Batches = c.Batches.Load()
+	stats.Entries = c.Entries.Load()
 	return stats
 }

@@ -98,7 +98,8 @@ func (n *Node) Join(ctx context.Context) error {
 	}
 	// awaitUniqueAddress misses a node that started at the same moment, so check again. Both nodes are registered
 	// before this check, so at least one of them sees the conflict.
-	if n.cfg.Address != "" && slices.ContainsFunc(n.Nodes(), func(other storage.Node) bool { return other.Address == n.cfg.Address && other.Worker != worker }) {
+	hasSameAddress := func(other storage.Node) bool { return other.Address == n.cfg.Address && other.Worker != worker }
+	if n.cfg.Address != "" && slices.ContainsFunc(n.Nodes(), hasSameAddress) {
 		return n.twin()
 	}
 	return nil
@@ -118,7 +119,8 @@ func (n *Node) awaitUniqueAddress(ctx context.Context) error {
 	}
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	for patience := time.Now().Add(n.cfg.Lease + time.Second); ; {
+	patience := time.Now().Add(n.cfg.Lease + time.Second)
+	for {
 		late := time.Now().After(patience) // evaluate before the query, which may be slow
 		twins, err := n.leases.Twins(ctx)
 		switch {
@@ -322,6 +324,9 @@ func (n *Node) Mine(id int64) bool {
 	if len(n.live) == 0 {
 		return true
 	}
-	x := uint64(id) * 0x9E3779B97F4A7C15
-	return n.live[x>>32%uint64(len(n.live))].Worker == n.WorkerID()
+	// Fibonacci hashing: multiply by 2^64 divided by the golden ratio, and use the high bits.
+	const multiplier = 0x9E3779B97F4A7C15
+	hash := (uint64(id) * multiplier) >> 32
+	responsible := hash % uint64(len(n.live))
+	return n.live[responsible].Worker == n.WorkerID()
 }

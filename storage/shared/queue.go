@@ -135,10 +135,12 @@ func (q *Queue[R]) measure(written int, took time.Duration) {
 func (q *Queue[R]) take() []R {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for !q.closed && (len(q.waiting) == 0 || q.writing > 0 && len(q.waiting) < q.limits.Beside) {
+	for q.writerMustWait() {
 		q.filled.Wait()
 	}
-	n, size := 0, 0
+
+	n := 0
+	size := 0
 	for n < len(q.waiting) && n < q.limits.Requests && size < q.limits.Size {
 		size += q.limits.Of(q.waiting[n])
 		n++
@@ -152,6 +154,18 @@ func (q *Queue[R]) take() []R {
 		q.filled.Signal()
 	}
 	return taken
+}
+
+// writerMustWait reports whether a free writer must wait before it takes requests. The caller must hold q.mu.
+func (q *Queue[R]) writerMustWait() bool {
+	if q.closed {
+		return false
+	}
+	if len(q.waiting) == 0 {
+		return true
+	}
+	anotherIsBusy := q.writing > 0
+	return anotherIsBusy && len(q.waiting) < q.limits.Beside
 }
 
 // done stops counting a writer as busy, because its write has finished or stalled.

@@ -24,17 +24,27 @@ func (w Swaps) Swap(ctx context.Context, old string, n storage.Note, now func() 
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, ctx.Err())
 	}
 	release := func() { <-w.busy }
+
 	value, err := now()
-	if err == nil && value != n.Value && value != old {
-		err = storage.ErrMoved
-	}
-	if err != nil || value == n.Value {
+	switch {
+	case err != nil:
 		release()
 		return err
+	case value == n.Value:
+		release()
+		return nil
+	case value != old:
+		release()
+		return storage.ErrMoved
 	}
+
 	// The callback releases the lock, so the next swap waits for this write's outcome even if the caller stops waiting.
 	outcome := make(chan error, 1)
-	if err := submit(&storage.Batch{Notes: []storage.Note{n}}, func(err error) { release(); outcome <- err }); err != nil {
+	onWritten := func(err error) {
+		release()
+		outcome <- err
+	}
+	if err := submit(&storage.Batch{Notes: []storage.Note{n}}, onWritten); err != nil {
 		release()
 		return err
 	}

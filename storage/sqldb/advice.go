@@ -81,6 +81,10 @@ func (d *dialect) advice(err error) string {
 	if d == postgresqlDialect {
 		secure.Authorities = "sslrootcert in store.db.url"
 	}
+	// pgx reports an "unexpected message" if the server does not speak PostgreSQL's protocol.
+	wrongProtocol := strings.Contains(err.Error(), "unexpected message")
+	tlsRefused := strings.Contains(err.Error(), "refused TLS connection") && !wrongProtocol
+
 	switch {
 	case sqlerr.SQLState(err) == noHBAEntry:
 		return "see pg_hba.conf; " + adviceUser
@@ -92,11 +96,11 @@ func (d *dialect) advice(err error) string {
 		return adviceMySQL(my.Number, d)
 	case errors.As(err, &pg):
 		return advicePostgreSQL(pg.Code, d)
-	case errors.Is(err, mysql.ErrNoTLS), strings.Contains(err.Error(), "refused TLS connection") && !strings.Contains(err.Error(), "unexpected message"):
+	case errors.Is(err, mysql.ErrNoTLS), tlsRefused:
 		return adviceTLS
 	case secure.Remedy(err) != "":
 		return secure.Remedy(err)
-	case errors.Is(err, mysql.ErrInvalidConn), errors.Is(err, mysql.ErrMalformPkt), strings.Contains(err.Error(), "unexpected message"):
+	case errors.Is(err, mysql.ErrInvalidConn), errors.Is(err, mysql.ErrMalformPkt), wrongProtocol:
 		return fmt.Sprintf("the server at that address does not speak the protocol of %s: check store.db.type, and the port in store.db.url", d.name)
 	case errors.As(err, &name), errors.As(err, &dial), errors.Is(err, context.DeadlineExceeded):
 		return adviceReach

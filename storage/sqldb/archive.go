@@ -25,14 +25,7 @@ func (s *Store) Archive(create bool) archive.Store {
 		s.db.SetMaxOpenConns(s.connections + 1)
 	}
 	use := func(ctx context.Context, f func(context.Context, *sql.DB) error) error {
-		err := f(ctx, s.db)
-		if create && sqlerr.NoTable(err) {
-			statements := ddl.Statements(s.dialect.ddl)
-			err = ddl.Run(ctx, s.db, statements[slices.IndexFunc(statements, isForHistory)])
-			if err == nil {
-				err = f(ctx, s.db)
-			}
-		}
+		err := s.withHistoryTable(ctx, create, f)
 		if err != nil && s.dialect.failure(err) == refused {
 			return fmt.Errorf("%w; create the table qiao_history with script/server/db/%s.sql, and let this user read and write it",
 				err, s.dialect.name)
@@ -40,6 +33,21 @@ func (s *Store) Archive(create bool) archive.Store {
 		return err
 	}
 	return &archive.Table{Use: use, MySQL: s.dialect.name == mysqlDialect.name}
+}
+
+// withHistoryTable calls f. If f finds the table qiao_history missing and create is true, withHistoryTable creates the
+// table and calls f again.
+func (s *Store) withHistoryTable(ctx context.Context, create bool, f func(context.Context, *sql.DB) error) error {
+	err := f(ctx, s.db)
+	if !create || !sqlerr.NoTable(err) {
+		return err
+	}
+	statements := ddl.Statements(s.dialect.ddl)
+	createTable := statements[slices.IndexFunc(statements, isForHistory)]
+	if err := ddl.Run(ctx, s.db, createTable); err != nil {
+		return err
+	}
+	return f(ctx, s.db)
 }
 
 // isForHistory reports whether a statement of the schema script creates qiao_history, the only optional table.

@@ -90,7 +90,8 @@ func (g *group) change() *change {
 	was := make(map[rowOwner]lockRow)
 	is := make(map[rowOwner]lockRow)
 	for _, x := range slices.Sorted(maps.Keys(g.after)) {
-		before, after := g.before[x], g.after[x]
+		before := g.before[x]
+		after := g.after[x]
 		if before == nil {
 			before = &record{}
 		}
@@ -225,10 +226,12 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 			ends[row.xid] = struct{}{}
 		}
 	}
+
+	// If very many locks are deleted or marked, spread them over several statements.
 	c.frees = inParts(was, func(row lockRow) bool {
-		_, all := ends[row.xid]
-		_, one := branches[row.branch]
-		return all || one
+		_, byXID := ends[row.xid]
+		_, byBranch := branches[row.branch]
+		return byXID || byBranch
 	})
 	c.marks = inParts(was, func(row lockRow) bool { return slices.Contains(c.turned, row.xid) })
 	if c.marks != nil {
@@ -245,7 +248,8 @@ func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 			c.taken = append(c.taken, now)
 		}
 	}
-	c.unlocked, c.unlockedBranches = slices.Sorted(maps.Keys(ends)), slices.Sorted(maps.Keys(branches))
+	c.unlocked = slices.Sorted(maps.Keys(ends))
+	c.unlockedBranches = slices.Sorted(maps.Keys(branches))
 }
 
 // timeLimit returns the timeout for the SQL transaction. It grows by one normal timeout for each statement that frees
@@ -264,7 +268,8 @@ func inParts(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int6
 	if len(rows) <= manyRows {
 		return nil
 	}
-	held, all := make(map[int64]int), 0 // held counts the selected locks of each branch
+	held := make(map[int64]int) // counts only the selected locks
+	all := 0
 	for _, row := range rows {
 		if pick(row) {
 			held[row.branch]++
@@ -308,13 +313,14 @@ func (c *change) usedIDs(b *storage.Batch) {
 func (r *record) stockFingerprint() int64 {
 	h := fnv.New64a()
 	text := strconv.AppendInt(nil, int64(r.Global.Status), 10)
+	h.Write(text)
 	for i := range r.Branches {
+		// Each branch contributes " id:status:data".
 		b := &r.Branches[i]
-		h.Write(text)
 		text = strconv.AppendInt(append(text[:0], ' '), b.ID, 10)
 		text = strconv.AppendInt(append(text, ':'), int64(b.Status), 10)
 		text = append(append(text, ':'), b.ApplicationData...)
+		h.Write(text)
 	}
-	h.Write(text)
 	return int64(h.Sum64())
 }

@@ -328,17 +328,25 @@ func (c session) Connect(ctx context.Context) (driver.Conn, error) {
 	if !ok {
 		return nil, errors.Join(fmt.Errorf("a connection is a %T, which executes nothing", conn), conn.Close())
 	}
-	_, err = e.ExecContext(ctx, c.setting, nil)
-	for i := 0; i < len(c.clusters) && err == nil; i++ {
-		_, err = e.ExecContext(ctx, c.clusters[i], nil)
-		if sqlerr.MySQLNumber(err) == 1193 { // unknown variable
-			err = nil
-		}
-	}
-	if err != nil {
+	if err := c.configure(ctx, e); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
 	return conn, nil
+}
+
+// configure runs the setup statements on a new connection.
+func (c session) configure(ctx context.Context, conn driver.ExecerContext) error {
+	if _, err := conn.ExecContext(ctx, c.setting, nil); err != nil {
+		return err
+	}
+	const unknownVariable = 1193 // MySQL's error number
+	for _, text := range c.clusters {
+		_, err := conn.ExecContext(ctx, text, nil)
+		if err != nil && sqlerr.MySQLNumber(err) != unknownVariable {
+			return err
+		}
+	}
+	return nil
 }
 
 // openPostgreSQL creates a connection pool for a libpq URL or DSN.

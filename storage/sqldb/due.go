@@ -34,30 +34,19 @@ type dueTransaction struct {
 // transactions. While a Java coordinator is present, Due lists only the kinds of work that this node can take from it
 // in distributed_lock (see java.go).
 func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error) {
-	if err := s.open(ctx); err != nil || limit <= 0 {
+	if err := s.open(ctx); err != nil {
 		return nil, err
+	}
+	if limit <= 0 {
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	java := s.node.java.present()
-	some := limit*max(1, len(s.node.Nodes())) + s.damages.Count()
-	due, err := s.listDue(ctx, now, dueTransaction{}, some, java)
-	if mine := s.countMine(due); err == nil && len(due) >= some && 2*mine < limit {
-		var more []dueTransaction
-		more, err = s.listLaterDue(ctx, now, due[len(due)-1], some, limit-mine, java)
-		due = append(due, more...)
-	}
-	if err == nil && s.node.java.orphanScanDue(java) {
-		var strays []dueTransaction
-		strays, err = s.listStrays(ctx, now, some, java)
-		due = append(due, strays...)
-	}
-	if err == nil && java {
-		due, err = s.node.java.mayDo(ctx, due)
-	}
+	due, err := s.dueCandidates(ctx, now, limit)
 	if err != nil {
 		return nil, s.failed("find what is due", err)
 	}
+
 	listed := make(map[string]struct{}, len(due))
 	xids := make([]string, 0, min(limit, len(due)))
 	for _, d := range due {
@@ -68,6 +57,42 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 		}
 	}
 	return xids, nil
+}
+
+// dueCandidates lists the due transactions from which Due picks up to limit. The list may contain duplicates, damaged
+// transactions, and transactions of other nodes.
+func (s *Store) dueCandidates(ctx context.Context, now int64, limit int) ([]dueTransaction, error) {
+	javaPresent := s.node.java.present()
+	// Read more than limit rows, because the transactions of other nodes and the damaged transactions are dropped
+	// later.
+	fetchLimit := limit*max(1, len(s.node.Nodes())) + s.damages.Count()
+	due, err := s.listDue(ctx, now, dueTransaction{}, fetchLimit, javaPresent)
+	if err != nil {
+		return nil, err
+	}
+
+	// If the page is full but fills less than half of this node's limit, look beyond it.
+	owned := s.countMine(due)
+	if len(due) >= fetchLimit && 2*owned < limit {
+		later, err := s.listLaterDue(ctx, now, due[len(due)-1], fetchLimit, limit-owned, javaPresent)
+		if err != nil {
+			return nil, err
+		}
+		due = append(due, later...)
+	}
+
+	if s.node.java.orphanScanDue(javaPresent) {
+		strays, err := s.listStrays(ctx, now, fetchLimit, javaPresent)
+		if err != nil {
+			return nil, err
+		}
+		due = append(due, strays...)
+	}
+
+	if javaPresent {
+		return s.node.java.mayDo(ctx, due)
+	}
+	return due, nil
 }
 
 // listLaterDue lists the due transactions that follow oldest. Due calls it when most of the oldest due transactions

@@ -98,11 +98,15 @@ func TestADeadlockWhileTakingOver(t *testing.T) {
 			asJava{t, s}.register(state.XID, int64(200+round), "TCC")
 			victim := deadlocked(t, s, round, func() error {
 				got, err := s.Load(context.Background(), state.XID)
-				if err == nil && (len(got.Branches) != 2+round || got.Revision <= state.Revision) {
-					err = fmt.Errorf("read %+v after %+v", got, state)
-				}
+				previous := state
 				state = got
-				return err
+				if err != nil {
+					return err
+				}
+				if len(got.Branches) != 2+round || got.Revision <= previous.Revision {
+					return fmt.Errorf("read %+v after %+v", got, previous)
+				}
+				return nil
 			})
 			if victim {
 				return

@@ -29,7 +29,8 @@ func (r *record) adoptForeignWrite() {
 	case r.contradicted():
 		// Java writes a status without checking the current status. Restore Qiao's decision, because it has been
 		// reported to its caller and may have been carried out in part.
-		r.overwritten, g.Status = g.Status, r.decided
+		r.overwritten = g.Status
+		g.Status = r.decided
 		g.DueAt = max(1, g.BeganAt)
 	case g.Status == protocol.StatusBegin:
 		if g.DueAt == 0 {
@@ -50,7 +51,12 @@ func (r *record) adoptForeignWrite() {
 // contradicted reports whether another program has reversed Qiao's decision, from commit to rollback or vice versa.
 // Sagas are exempt, because the client that drives a saga may do that.
 func (r *record) contradicted() bool {
-	return !isSaga(&r.State) && (commits(r.decided) && goesBack(r.Global.Status) || goesBack(r.decided) && commits(r.Global.Status))
+	if isSaga(&r.State) {
+		return false
+	}
+	commitReversed := commits(r.decided) && goesBack(r.Global.Status)
+	rollbackReversed := goesBack(r.decided) && commits(r.Global.Status)
+	return commitReversed || rollbackReversed
 }
 
 // commits reports whether the status implies a decision to commit.
@@ -115,9 +121,10 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 	}
 	slices.Sort(ids)
 	keys := make(map[int64]*lockKey)
-	err := d.runQueries(ctx, q, chunkedQueries(ids, func(part []int64) *statement {
+	buildQuery := func(part []int64) *statement {
 		return in(d.statement("SELECT branch_id, row_key FROM lock_table WHERE branch_id IN "), part).add(" ORDER BY branch_id, row_key")
-	}, func(rows *sql.Rows) error {
+	}
+	scanRow := func(rows *sql.Rows) error {
 		var id int64
 		var row string
 		if err := rows.Scan(&id, &row); err != nil {
@@ -128,8 +135,8 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 		}
 		keys[id].add(storage.RowKey(row))
 		return nil
-	})...)
-	if err != nil {
+	}
+	if err := d.runQueries(ctx, q, chunkedQueries(ids, buildQuery, scanRow)...); err != nil {
 		return fmt.Errorf("read the row locks of branches: %w", err)
 	}
 	for id, key := range keys {

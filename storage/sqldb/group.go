@@ -153,10 +153,10 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 	if r != nil && r.damage != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, r.damage)
 	}
-	if r == nil || r.Finished() {
-		if r != nil {
-			return storage.ErrMoved
-		}
+	if r != nil && r.Finished() {
+		return storage.ErrMoved
+	}
+	if r == nil {
 		if err := g.checkBegin(b); err != nil {
 			return err
 		}
@@ -178,25 +178,37 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 	if err := g.takeIdempotencyKey(b); err != nil {
 		return err
 	}
-	was, is := g.held(&r.State), g.held(&next)
-	for row := range was {
-		if _, keeps := is[row]; !keeps && g.holders[row].xid == b.XID {
+
+	g.updateHolders(b.XID, &r.State, &next, wanted)
+	g.after[b.XID] = r.successor(next, b, g.micros)
+	return nil
+}
+
+// updateHolders updates g.holders after an accepted Batch has changed transaction x from the state before to the
+// state after. wanted lists the rows that the Batch's new branches lock.
+func (g *group) updateHolders(x string, before, after *storage.State, wanted []storage.RowKey) {
+	heldBefore := g.held(before)
+	heldAfter := g.held(after)
+
+	// Remove the released rows.
+	for row := range heldBefore {
+		if _, stillHeld := heldAfter[row]; !stillHeld && g.holders[row].xid == x {
 			delete(g.holders, row)
 		}
 	}
+	// Add the newly locked rows.
 	for _, row := range wanted {
 		row = g.classes.of(row)
-		if is[row] != 0 {
-			g.holders[row] = holder{xid: b.XID}
+		if heldAfter[row] != 0 {
+			g.holders[row] = holder{xid: x}
 		}
 	}
-	for row, branch := range is {
-		if g.holders[row].xid == b.XID {
-			g.holders[row] = holder{xid: b.XID, branch: branch}
+	// Record which branch now holds each of the transaction's rows.
+	for row, branch := range heldAfter {
+		if g.holders[row].xid == x {
+			g.holders[row] = holder{xid: x, branch: branch}
 		}
 	}
-	g.after[b.XID] = r.successor(next, b, g.micros)
-	return nil
 }
 
 // checkBegin checks a Batch whose transaction does not exist. The Batch must begin the transaction, with an id that has
@@ -228,7 +240,8 @@ func (g *group) lock(h holder) storage.Lock {
 func (r *record) successor(next storage.State, batch *storage.Batch, clock int64) *record {
 	n := &record{State: next, created: r.created, decided: r.decided, outcome: r.outcome, bare: r.bare}
 	if batch.Global != nil {
-		n.decided, n.outcome = next.Global.Status, outcomeIfRemoved(&next)
+		n.decided = next.Global.Status
+		n.outcome = outcomeIfRemoved(&next)
 	}
 	if len(batch.Add) == 0 {
 		return n

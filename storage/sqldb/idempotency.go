@@ -50,14 +50,16 @@ func (g *group) takeIdempotencyKey(b *storage.Batch) error {
 	if !ok {
 		return nil
 	}
-	switch earlier, taken := g.takenKeys[entry.Name()]; {
-	case !taken:
+	earlier, taken := g.takenKeys[entry.Name()]
+	if !taken {
 		g.takenKeys[entry.Name()] = entry
 		g.newKeys = append(g.newKeys, entry)
-	case b.Resume == 0:
-		return &storage.Claimed{Earlier: earlier}
+		return nil
 	}
-	return nil
+	if b.Resume != 0 { // b imports a transaction
+		return nil
+	}
+	return &storage.Claimed{Earlier: earlier}
 }
 
 // writeIdempotencyKeys inserts the group's new keys, and now and then deletes expired ones.
@@ -65,7 +67,8 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 	if len(g.newKeys) == 0 {
 		return nil
 	}
-	if since := g.clock - w.keysPurged; since <= -purgeEvery || purgeEvery <= since {
+	since := g.clock - w.keysPurged // negative if the clock was set back
+	if since >= purgeEvery || since <= -purgeEvery {
 		// Use the earlier of the two clocks, so that a node with a fast clock does not delete other nodes' keys too
 		// early.
 		n, err := purgeIdempotencyKeys(ctx, tx, cw, min(g.clock, g.micros/1000))
@@ -94,7 +97,8 @@ func purgeIdempotencyKeys(ctx context.Context, tx querier, w *changeWriter, now 
 	err := query(ctx, tx, st.add(" ORDER BY note_key LIMIT ").param(purgeMany), func(rows *sql.Rows) error {
 		var text, name string
 		err := rows.Scan(&text, &name)
-		texts, names = append(texts, text), append(names, name)
+		texts = append(texts, text)
+		names = append(names, name)
 		return err
 	})
 	where(w, "DELETE FROM qiao_note WHERE kind='"+noteIdempotencyExpiry+"' AND note_key IN ", texts)

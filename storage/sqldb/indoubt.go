@@ -26,7 +26,9 @@ func (w *writer) prepareMark(ctx context.Context) error {
 	if _, err := st.add(")"+w.s.dialect.upsert("worker", []string{"last_id"})).exec(ctx, w.s.db); err != nil {
 		return fmt.Errorf("mark what this node writes: %w", err)
 	}
-	w.mark, w.commits, w.first = mark, commits, commits
+	w.mark = mark
+	w.commits = commits
+	w.first = commits
 	return nil
 }
 
@@ -67,15 +69,17 @@ func (w *writer) lookForMark(deadline time.Time) (found bool, err error) {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	last, there, err := w.s.readMark(ctx, w.mark)
-	last &^= 1
+	last &^= 1 // ignore the bit that readMark toggles
+	found = last == w.commits
 	switch {
 	case err != nil:
+		return found, err
 	case !there:
-		err = fmt.Errorf("the row of worker %d in qiao_ids is gone", w.mark)
-	case last < w.first || last > w.commits:
-		err = errMarkedByAnother
+		return found, fmt.Errorf("the row of worker %d in qiao_ids is gone", w.mark)
+	case last < w.first || last > w.commits: // this writer has never written that number
+		return found, errMarkedByAnother
 	}
-	return last == w.commits, err
+	return found, nil
 }
 
 // readMark locks and reads a mark, toggles its lowest bit, and commits. exists reports whether the row exists. When
@@ -95,17 +99,22 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there boo
 	}
 	defer func() { _ = tx.Rollback() }() // no effect after a commit
 	st := s.dialect.statement("SELECT last_id FROM qiao_ids WHERE worker=").number(mark).add(" FOR UPDATE")
-	err = query(ctx, tx, st, func(r *sql.Rows) error { there = true; return r.Scan(&last) })
-	if err == nil {
-		_, err = s.dialect.statement("UPDATE qiao_ids SET last_id=last_id+1-2*(last_id%2) WHERE worker=").number(mark).exec(ctx, tx)
+	err = query(ctx, tx, st, func(r *sql.Rows) error {
+		there = true
+		return r.Scan(&last)
+	})
+	if err != nil {
+		return last, there, err
 	}
-	if err == nil {
-		err = tx.Commit()
+	toggle := s.dialect.statement("UPDATE qiao_ids SET last_id=last_id+1-2*(last_id%2) WHERE worker=").number(mark)
+	if _, err := toggle.exec(ctx, tx); err != nil {
+		return last, there, err
 	}
-	if err == nil {
-		s.doubted.Store(0)
+	if err := tx.Commit(); err != nil {
+		return last, there, err
 	}
-	return last, there, err
+	s.doubted.Store(0)
+	return last, there, nil
 }
 
 // readConfirmed calls read, and ensures that the result also holds after a failover.

@@ -91,7 +91,15 @@ type java struct {
 type takenWork struct{ since, until, used time.Time }
 
 func newJava(n *node, cfg Config) *java {
-	return &java{n: n, memory: cmp.Or(cfg.javaMemory, javaMemory), hold: cmp.Or(cfg.holdTime, holdTime), started: time.Now(), taken: make(map[work]*takenWork), rests: make(map[work]time.Time), told: make(map[int64]struct{})}
+	return &java{
+		n:       n,
+		memory:  cmp.Or(cfg.javaMemory, javaMemory),
+		hold:    cmp.Or(cfg.holdTime, holdTime),
+		started: time.Now(),
+		taken:   make(map[work]*takenWork),
+		rests:   make(map[work]time.Time),
+		told:    make(map[int64]struct{}),
+	}
 }
 
 // reported records a branch without a transaction, and reports whether it should be logged. It returns true only once
@@ -215,7 +223,8 @@ func (j *java) acquire(ctx context.Context, w work) (bool, error) {
 	case t == nil:
 		j.taken[w] = &takenWork{since: asked, until: asked.Add(j.hold), used: asked}
 	default:
-		t.until, t.used = asked.Add(j.hold), asked
+		t.until = asked.Add(j.hold)
+		t.used = asked
 	}
 	return taken > 0, nil
 }
@@ -285,7 +294,13 @@ func (j *java) detect(ctx context.Context, first bool) (unsure bool, err error) 
 func (j *java) lost(w work, at time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if t := j.taken[w]; t != nil && t.until.Add(-j.hold).Before(at) { // otherwise this node has taken the row again since
+	t := j.taken[w]
+	if t == nil {
+		return
+	}
+	// If this node has acquired the row again since it was read, the hold is still valid.
+	acquiredAt := t.until.Add(-j.hold)
+	if acquiredAt.Before(at) {
 		delete(j.taken, w)
 		j.rests[w] = at.Add(restTime)
 	}
@@ -394,7 +409,11 @@ func (j *java) keep(ctx context.Context) error {
 	var back []work
 	j.mu.Lock()
 	for w, t := range j.taken {
-		if present && w == timeOuts || now.Sub(t.used) < idleTime && now.Sub(t.since) < longest {
+		if present && w == timeOuts {
+			continue
+		}
+		inUse := now.Sub(t.used) < idleTime
+		if inUse && now.Sub(t.since) < longest {
 			continue
 		}
 		back = append(back, w)

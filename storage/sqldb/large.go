@@ -19,7 +19,14 @@ const fewBranches = 16
 // Every change of status counts the rows. Other steps count less often the more branches there are: with 48 branches,
 // every fourth step does. The end of a transaction has a separate check, in changeWriter.deleteFinished.
 func recounts(r *record, b *storage.Batch) bool {
-	return b.Global != nil && (b.Global.Status != r.Global.Status || r.Revision%uint64(1+len(r.Branches)/fewBranches) == 0)
+	if b.Global == nil {
+		return false
+	}
+	if b.Global.Status != r.Global.Status {
+		return true
+	}
+	stepsPerCount := uint64(1 + len(r.Branches)/fewBranches)
+	return r.Revision%stepsPerCount == 0
 }
 
 // skipUntouched fills g.untouched with the number of leading branches whose row locks the group can ignore. It does so
@@ -27,8 +34,11 @@ func recounts(r *record, b *storage.Batch) bool {
 func (g *group) skipUntouched() {
 	for _, b := range g.batches {
 		r := g.before[b.XID]
-		if r == nil || len(r.Branches) <= fewBranches || len(r.bare) > 0 ||
-			slices.ContainsFunc(g.batches, func(other *storage.Batch) bool { return other != b && other.XID == b.XID }) {
+		if r == nil || len(r.Branches) <= fewBranches || len(r.bare) > 0 {
+			continue
+		}
+		sameTransaction := func(other *storage.Batch) bool { return other != b && other.XID == b.XID }
+		if slices.ContainsFunc(g.batches, sameTransaction) {
 			continue
 		}
 		if g.untouched == nil {

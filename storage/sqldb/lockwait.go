@@ -52,11 +52,13 @@ func (s *Store) rejectStale(requests []request) []request {
 	for _, r := range requests {
 		if waited := time.Since(r.since); waited > s.timeout {
 			r.done(fmt.Errorf("%w: the database is too slow: the request waited for %v and was not begun", storage.ErrUnavailable, waited.Round(time.Millisecond)))
-		} else if err := s.checkBlocked(r.batch.XID); err != nil {
-			r.done(err)
-		} else {
-			others = append(others, r)
+			continue
 		}
+		if err := s.checkBlocked(r.batch.XID); err != nil {
+			r.done(err)
+			continue
+		}
+		others = append(others, r)
 	}
 	return others
 }

@@ -45,14 +45,16 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	n.java = newJava(n, cfg)
 	// Detection may have to wait, so do it before taking the lease, which could expire meanwhile.
 	unsure, err := n.java.detect(ctx, true)
-	if unsure && err == nil {
+	if err != nil {
+		return nil, err
+	}
+	if unsure {
 		if sleep.For(ctx, javaPeriod) != nil {
 			return nil, ctx.Err()
 		}
-		_, err = n.java.detect(ctx, false)
-	}
-	if err != nil {
-		return nil, err
+		if _, err := n.java.detect(ctx, false); err != nil {
+			return nil, err
+		}
 	}
 	return n, n.Join(ctx)
 }
@@ -99,13 +101,14 @@ func (n *node) Take(ctx context.Context, worker int) (bool, error) {
 	st := d.statement("INSERT INTO qiao_node (worker,token,address,expires_at) VALUES (")
 	st.params(worker, n.token, n.address).add("," + d.clock + "+").param(n.lease.Milliseconds()).add(")")
 	_, err := st.exec(ctx, n.s.db)
-	switch {
-	case err == nil:
-		n.renewed(asked)
-	case d.failure(err) == raced:
-		return false, nil // another node holds this worker id
+	if err != nil {
+		if d.failure(err) == raced {
+			return false, nil // another node holds this worker id
+		}
+		return false, err
 	}
-	return err == nil, err
+	n.renewed(asked)
+	return true, nil
 }
 
 // renewed extends n.until after a successful renewal that was sent at sentAt.

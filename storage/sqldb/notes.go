@@ -36,11 +36,7 @@ func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error 
 	if err != nil {
 		return err
 	}
-	result, err := s.swapStatement(old, n).exec(ctx, s.db)
-	var changed int64
-	if err == nil {
-		changed, err = result.RowsAffected()
-	}
+	changed, err := s.exec(ctx, s.swapStatement(old, n))
 	if err != nil {
 		return s.failed("write a note of kind "+n.Kind, err)
 	}
@@ -65,7 +61,8 @@ func (s *Store) swapStatement(old string, n storage.Note) *statement {
 	if old == "" {
 		// INSERT IGNORE would also suppress the error for a string that is too long, but SwapNote has checked the
 		// lengths.
-		insert, unless := "INSERT IGNORE", ""
+		insert := "INSERT IGNORE"
+		unless := ""
 		if s.dialect == postgresqlDialect {
 			insert = "INSERT"
 			unless = " ON CONFLICT DO NOTHING"
@@ -85,16 +82,21 @@ func (s *Store) swapStatement(old string, n storage.Note) *statement {
 
 // noteStatement builds the statement that writes n, or deletes it if its value is empty.
 func (s *Store) noteStatement(n storage.Note) (*statement, error) {
-	if n.Kind != storage.NoteGroup {
-		if err := errors.Join(s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key)); err != nil {
-			return nil, err
-		}
-		if n.Value == "" {
-			return s.dialect.statement("DELETE FROM qiao_note WHERE kind=").param(n.Kind).add(" AND note_key=").param(n.Key), nil
-		}
-		st := s.dialect.statement("INSERT INTO qiao_note (kind,note_key,value) VALUES ")
-		return st.tuple(n.Kind, n.Key, n.Value).add(s.dialect.upsert("kind,note_key", []string{"value"})), nil
+	if n.Kind == storage.NoteGroup {
+		return s.serviceGroupStatement(n)
 	}
+	if err := errors.Join(s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key)); err != nil {
+		return nil, err
+	}
+	if n.Value == "" {
+		return s.dialect.statement("DELETE FROM qiao_note WHERE kind=").param(n.Kind).add(" AND note_key=").param(n.Key), nil
+	}
+	st := s.dialect.statement("INSERT INTO qiao_note (kind,note_key,value) VALUES ")
+	return st.tuple(n.Kind, n.Key, n.Value).add(s.dialect.upsert("kind,note_key", []string{"value"})), nil
+}
+
+// serviceGroupStatement implements noteStatement for a transaction service group, which is stored in vgroup_table.
+func (s *Store) serviceGroupStatement(n storage.Note) (*statement, error) {
 	g, err := storage.ParseGroup(n)
 	if err != nil {
 		return nil, err
@@ -153,7 +155,9 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 func (s *Store) Kept(state storage.State) storage.State {
 	w := &changeWriter{ascii: s.ascii}
 	g := &state.Global
-	g.Name, g.Labels, g.Evidence = s.widths.name(g.Name), s.widths.labels(g.Labels), w.evidence(g.Evidence)
+	g.Name = s.widths.name(g.Name)
+	g.Labels = s.widths.labels(g.Labels)
+	g.Evidence = w.evidence(g.Evidence)
 	return state
 }
 

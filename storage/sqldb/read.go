@@ -52,8 +52,10 @@ func chunkedQueries[T any](values []T, build func(part []T) *statement, row func
 func (d *dialect) runQueries(ctx context.Context, q querier, all ...rowQuery) error {
 	for len(all) > 0 {
 		n := 1
-		for size := all[0].st.text.Len(); d.scripts && n < len(all) && size < maxScript; n++ {
+		size := all[0].st.text.Len()
+		for d.scripts && n < len(all) && size < maxScript {
 			size += all[n].st.text.Len()
+			n++
 		}
 		if err := runInOneTrip(ctx, q, all[:n]); err != nil {
 			return err
@@ -79,7 +81,10 @@ func runInOneTrip(ctx context.Context, q querier, all []rowQuery) error {
 	defer rows.Close()
 	for i, one := range all {
 		if i > 0 && !rows.NextResultSet() {
-			return cmp.Or(rows.Err(), fmt.Errorf("%d of %d queries were answered", i, len(all)))
+			if err := rows.Err(); err != nil {
+				return err
+			}
+			return fmt.Errorf("%d of %d queries were answered", i, len(all))
 		}
 		for rows.Next() {
 			if err := one.row(rows); err != nil {
@@ -124,11 +129,17 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 		known, others = s.cache.lookup(others)
 		begun, others = g.beginnings(others)
 	}
+
 	foreign := false
-	err := d.runQueries(ctx, tx, slices.Concat([]rowQuery{s.node.java.traces(&g.micros)},
-		g.lockAll(d, known, others, &foreign), d.full(others, g.before), askTombstones(d, begun, g.tombstones),
-		askHolders(d, g.rows(), g.holders), g.askIdempotencyKeys(d))...)
-	if err != nil {
+	queries := slices.Concat(
+		[]rowQuery{s.node.java.traces(&g.micros)},
+		g.lockAll(d, known, others, &foreign),
+		d.full(others, g.before),
+		askTombstones(d, begun, g.tombstones),
+		askHolders(d, g.rows(), g.holders),
+		g.askIdempotencyKeys(d),
+	)
+	if err := d.runQueries(ctx, tx, queries...); err != nil {
 		return fmt.Errorf("read the transactions: %w", err)
 	}
 
@@ -151,12 +162,13 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 func (g *group) beginnings(xids []string) (begun []int64, others []string) {
 	begins := make(map[string]int64)
 	for _, b := range g.batches {
-		if b.Revision == 0 && b.Resume == 0 && b.Global != nil && len(b.Add) == 0 {
+		plainBegin := b.Revision == 0 && b.Resume == 0 && b.Global != nil && len(b.Add) == 0
+		if plainBegin {
 			begins[b.XID] = b.Global.ID
 		}
 	}
 	for _, x := range xids {
-		if id, begins := begins[x]; begins {
+		if id, ok := begins[x]; ok {
 			begun = append(begun, id)
 		} else {
 			others = append(others, x)
@@ -253,9 +265,15 @@ func (g *group) lockAll(d *dialect, known map[string]*record, others []string, f
 	}, func(rows *sql.Rows) error {
 		var id, revision, left, status, branches int64 // wide types, because edited rows may hold any value
 		err := rows.Scan(&id, &revision, &left, &status, &branches)
-		if r := ids[id]; r != nil && int64(r.Revision) == revision && r.left == left {
-			g.before[r.XID] = r
-			*foreign = *foreign || status != int64(r.Global.Status) || branches >= 0 && branches != int64(len(r.Branches))
+		r := ids[id]
+		if r == nil || int64(r.Revision) != revision || r.left != left {
+			return err // the transaction is not cached, or its cached record is stale
+		}
+		g.before[r.XID] = r
+		statusDiffers := status != int64(r.Global.Status)
+		countDiffers := branches >= 0 && branches != int64(len(r.Branches)) // -1 means that they were not counted
+		if statusDiffers || countDiffers {
+			*foreign = true
 		}
 		return err
 	})
@@ -435,9 +453,13 @@ func scanRecord(rows *sql.Rows) (*record, *foundBranch, error) {
 		narrow(&r.Revision, numbers.revision, math.MaxInt64, "revision in qiao_global"),
 		narrow(&r.decided, numbers.decided, math.MaxInt8, "decided in qiao_global"),
 		narrow(&r.outcome, numbers.outcome, math.MaxInt8, "outcome in qiao_global"))
-	if err != nil || !id.Valid {
+	if err != nil {
 		return r, nil, r.damaged(0, err)
 	}
+	if !id.Valid {
+		return r, nil, nil // the transaction has no branches
+	}
+
 	b.ID = id.Int64
 	if b.bare {
 		b.RegisteredAt = b.created / 1000

@@ -22,7 +22,11 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	var state storage.State
-	if err := s.confirmed(ctx, func() (err error) { state, err = s.load(ctx, x); return err }); err != nil {
+	err := s.confirmed(ctx, func() (err error) {
+		state, err = s.load(ctx, x)
+		return err
+	})
+	if err != nil {
 		return storage.State{}, err
 	}
 	return state, nil
@@ -115,9 +119,11 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		w.flush()
 		return w.err
 	})
-	err = cmp.Or(err, damaged)
 	if err != nil {
 		return storage.State{}, err
+	}
+	if damaged != nil {
+		return storage.State{}, damaged
 	}
 	if overwritten != protocol.StatusUnKnown {
 		s.logger.Error("another coordinator overwrote a decision; the decision stands, but orders that the other coordinator gave meanwhile may contradict it",
@@ -158,7 +164,8 @@ func (s *Store) checkLocks(ctx context.Context, x string, rows []storage.RowKey)
 	if err != nil {
 		return s.failed("check the row locks", err)
 	}
-	classes, err := s.rowKeys.classes(ctx, retryingQuerier{s}, s.dialect, slices.AppendSeq(slices.Clone(rows), maps.Keys(holders)))
+	wantedAndLocked := slices.AppendSeq(slices.Clone(rows), maps.Keys(holders))
+	classes, err := s.rowKeys.classes(ctx, retryingQuerier{s}, s.dialect, wantedAndLocked)
 	if err != nil {
 		return s.failed("check the row locks", err)
 	}
@@ -208,10 +215,12 @@ func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) boo
 		after = ids[len(ids)-1]
 		more, err := s.scan(ctx, ids, f)
 		if errors.Is(err, storage.ErrDamaged) {
-			damaged, err = cmp.Or(damaged, err), nil
-		}
-		if err != nil || !more {
+			damaged = cmp.Or(damaged, err)
+		} else if err != nil {
 			return err
+		}
+		if !more {
+			return nil
 		}
 		if len(ids) < scanPage {
 			return damaged // Stop at a partial page. New transactions keep beginning, so an empty page might never come.

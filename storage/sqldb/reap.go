@@ -45,9 +45,13 @@ func (s *Store) tombstoneRemoved(ctx context.Context) error {
 		gone = append(gone, e)
 		return err
 	})
-	if err != nil || len(gone) == 0 {
+	if err != nil {
 		return wrap("find removed transactions", err)
 	}
+	if len(gone) == 0 {
+		return nil
+	}
+
 	ids := make([]int64, len(gone))
 	for i, e := range gone {
 		ids[i] = e.id
@@ -61,14 +65,15 @@ func (s *Store) tombstoneRemoved(ctx context.Context) error {
 				"some of its branches may be committed and others rolled back: check their data", "xid", e.xid)
 		}
 	}
-	return wrap("write the tombstones of removed transactions", s.inTransaction(ctx, func(tx *sql.Tx) error {
+	err = s.inTransaction(ctx, func(tx *sql.Tx) error {
 		w := s.newChangeWriter(ctx, tx)
 		w.remove("qiao_global", "transaction_id", ids)
 		// Upsert, because a tombstone may already exist after a COMMIT whose response was lost.
 		w.bury(known, s.dialect.upsert("transaction_id", []string{"outcome", "expires_at"}))
 		w.flush()
 		return w.err
-	}))
+	})
+	return wrap("write the tombstones of removed transactions", err)
 }
 
 // dropCompanions deletes the rows in qiao_branch of branches that another program has removed from branch_table.
@@ -82,8 +87,11 @@ func (s *Store) dropCompanions(ctx context.Context) error {
 		gone = append(gone, id)
 		return err
 	})
-	if err != nil || len(gone) == 0 {
+	if err != nil {
 		return wrap("find removed branches", err)
+	}
+	if len(gone) == 0 {
+		return nil
 	}
 	w := s.newChangeWriter(ctx, retryingQuerier{s})
 	w.remove("qiao_branch", "branch_id", gone)
@@ -155,23 +163,27 @@ func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 		}
 		now := time.Now()
 		r := &record{decided: status}
+		r.XID = l.xid
 		// Use a revision that the transaction cannot have had before, because nodes may have cached an old revision.
-		r.XID, r.Revision = l.xid, uint64(now.UnixMilli())
+		r.Revision = uint64(now.UnixMilli())
 		r.Global.ID = l.id
 		r.Global.Status = status
 		r.Global.Name = "late branch"
-		r.Global.BeganAt, r.Global.TimeoutMillis, r.Global.DueAt = now.UnixMilli(), 60_000, now.UnixMilli()
+		r.Global.BeganAt = now.UnixMilli()
+		r.Global.TimeoutMillis = 60_000
+		r.Global.DueAt = now.UnixMilli()
 		r.outcome = outcomeIfRemoved(&r.State)
 		w.globals([]*record{r}, nil)
 		w.companions([]*record{r})
 		w.flush()
 		return w.err
 	})
-	if err == nil {
-		s.logger.Warn("a Java coordinator registered a branch after its transaction's end; the branch gets the same decision as the others",
-			"xid", l.xid, "branch", l.branch, "outcome", l.outcome.String())
+	if err != nil {
+		return err
 	}
-	return err
+	s.logger.Warn("a Java coordinator registered a branch after its transaction's end; the branch gets the same decision as the others",
+		"xid", l.xid, "branch", l.branch, "outcome", l.outcome.String())
+	return nil
 }
 
 // revivedAs returns the phase-two status with which a transaction with the given outcome is recreated, or StatusUnKnown
@@ -206,8 +218,11 @@ func (s *Store) dropLocks(ctx context.Context) error {
 		rows = append(rows, row)
 		return err
 	})
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return wrap("find row locks without a transaction", err)
+	}
+	if len(rows) == 0 {
+		return nil
 	}
 	st = in(s.dialect.statement("DELETE FROM lock_table WHERE row_key IN "), rows)
 	_, err = st.add(` AND NOT EXISTS (SELECT 1 FROM global_table g WHERE g.xid=lock_table.xid)

@@ -81,8 +81,9 @@ func (s *Store) discardBrokenConnections(ctx context.Context) {
 	defer cancel()
 	for range s.connections {
 		err := s.db.PingContext(ctx)
-		if !errors.Is(err, driver.ErrBadConn) && !errors.Is(err, mysql.ErrInvalidConn) {
-			// ErrInvalidConn: the connection broke during this ping
+		// ErrInvalidConn means that the connection broke during this ping.
+		broken := errors.Is(err, driver.ErrBadConn) || errors.Is(err, mysql.ErrInvalidConn)
+		if !broken {
 			return // any other error is reported by the next statement
 		}
 	}

@@ -82,22 +82,12 @@ func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []s
 	}
 	slices.Sort(rows)
 	rows = slices.Compact(rows)
-	weights := make([]string, 0, len(rows))
-	if !c.folded {
-		for _, row := range rows {
-			weights = append(weights, strings.TrimRight(string(row), " "))
-		}
+	weights, err := c.weighAll(ctx, q, d, rows)
+	if err != nil {
+		return nil, err
 	}
-	for part := range slices.Chunk(rows, maxWeights) {
-		if !c.folded {
-			break
-		}
-		more, err := c.weigh(ctx, q, d, part)
-		if err != nil {
-			return nil, fmt.Errorf("compare the rows: %w", err)
-		}
-		weights = append(weights, more...)
-	}
+
+	// The smallest row key with a given weight represents all keys with that weight.
 	first := make(map[string]storage.RowKey, len(rows))
 	all := make(classes, len(rows))
 	for i, row := range rows {
@@ -107,6 +97,25 @@ func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []s
 		all[row] = first[weights[i]]
 	}
 	return all, nil
+}
+
+// weighAll returns a weight for each row key, such that two keys are equal in the database if their weights are equal.
+func (c comparison) weighAll(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) ([]string, error) {
+	weights := make([]string, 0, len(rows))
+	if !c.folded {
+		for _, row := range rows {
+			weights = append(weights, strings.TrimRight(string(row), " "))
+		}
+		return weights, nil
+	}
+	for part := range slices.Chunk(rows, maxWeights) {
+		partWeights, err := c.weigh(ctx, q, d, part)
+		if err != nil {
+			return nil, fmt.Errorf("compare the rows: %w", err)
+		}
+		weights = append(weights, partWeights...)
+	}
+	return weights, nil
 }
 
 // weigh asks the database for the WEIGHT_STRING of each row key. Two keys are equal under the collation if their
@@ -135,10 +144,13 @@ func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []sto
 		found++
 		return nil
 	})
-	if err == nil && found != len(rows) {
-		err = fmt.Errorf("%d of %d rows were compared", found, len(rows))
+	if err != nil {
+		return weights, err
 	}
-	return weights, err
+	if found != len(rows) {
+		return weights, fmt.Errorf("%d of %d rows were compared", found, len(rows))
+	}
+	return weights, nil
 }
 
 // classify computes g.classes for all row keys that concern the group: the wanted rows, the rows that its transactions

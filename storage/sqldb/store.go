@@ -135,7 +135,17 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	db.SetMaxOpenConns(cfg.Connections + 1)
 	db.SetMaxIdleConns(cfg.Connections + 1)
 	db.SetConnMaxIdleTime(idleConnection)
-	s := &Store{dialect: d, db: db, timeout: cfg.Timeout, logger: cfg.Logger, connections: cfg.Connections + 1, queue: shared.NewQueue(limits), blocked: newLockTimeouts(), damages: shared.NewDamages(cfg.Logger)}
+
+	s := &Store{
+		dialect:     d,
+		db:          db,
+		timeout:     cfg.Timeout,
+		logger:      cfg.Logger,
+		connections: cfg.Connections + 1,
+		queue:       shared.NewQueue(limits),
+		blocked:     newLockTimeouts(),
+		damages:     shared.NewDamages(cfg.Logger),
+	}
 	s.cache = &recordCache{records: make(map[string]*record), foreign: func() bool { return s.node.java.present() }}
 	if err := s.prepare(ctx, cfg); err != nil {
 		return nil, errors.Join(d.explain(err), db.Close())
@@ -182,8 +192,9 @@ func (s *Store) probe(ctx context.Context) (err error) {
 		}
 	}
 	if galera {
-		d := *s.dialect
-		d.scripts, d.alone = false, true
+		d := *s.dialect // a copy, because other stores share the dialect
+		d.scripts = false
+		d.alone = true
 		s.dialect = &d
 	}
 	if err := s.readSetting(ctx, s.dialect.lossy, &s.lossy); err != nil {
@@ -203,8 +214,11 @@ func (s *Store) probe(ctx context.Context) (err error) {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
 	s.rowKeys, err = s.widths.compares(ctx, s.db, s.dialect)
-	if err != nil || s.dialect.packet == "" {
+	if err != nil {
 		return err
+	}
+	if s.dialect.packet == "" {
+		return nil
 	}
 	err = query(ctx, s.db, s.dialect.statement(s.dialect.packet), func(rows *sql.Rows) error { return rows.Scan(&s.packet) })
 	if err != nil {

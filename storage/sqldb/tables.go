@@ -1,7 +1,6 @@
 package sqldb
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -18,8 +17,12 @@ import (
 // of their character columns.
 func prepareTables(ctx context.Context, db *sql.DB, d *dialect, cfg *Config) (widths, error) {
 	if cfg.Existing {
-		if w, err := readWidths(ctx, db, d); err != nil || w["global_table.xid"] == (width{}) {
-			return nil, cmp.Or(err, fmt.Errorf("%w: no coordinator has its transactions in this database, which has no table global_table; name that of the servers", ErrConfig))
+		w, err := readWidths(ctx, db, d)
+		if err != nil {
+			return nil, err
+		}
+		if w["global_table.xid"] == (width{}) {
+			return nil, fmt.Errorf("%w: no coordinator has its transactions in this database, which has no table global_table; name that of the servers", ErrConfig)
 		}
 	}
 	if cfg.CreateTables {
@@ -57,15 +60,20 @@ func readWidths(ctx context.Context, db *sql.DB, d *dialect) (widths, error) {
 func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (bool, error) {
 	var charset string
 	ask := func() error {
-		return query(ctx, db, d.statement(d.evidence), func(rows *sql.Rows) error { return rows.Scan(&charset) })
+		err := query(ctx, db, d.statement(d.evidence), func(rows *sql.Rows) error { return rows.Scan(&charset) })
+		if err != nil {
+			return fmt.Errorf("%w: find the character set of qiao_global: %w", ErrConfig, err)
+		}
+		return nil
 	}
-	err := ask()
-	if err == nil && charset != d.unicode && alter && d.widen != "" {
+	if err := ask(); err != nil {
+		return false, err
+	}
+	if charset != d.unicode && alter && d.widen != "" {
 		_, _ = db.ExecContext(ctx, d.widen) // the user may lack the privilege; the column is then used as it is
-		err = ask()
-	}
-	if err != nil {
-		return false, fmt.Errorf("%w: find the character set of qiao_global: %w", ErrConfig, err)
+		if err := ask(); err != nil {
+			return false, err
+		}
 	}
 	return charset != d.unicode, nil
 }
@@ -110,7 +118,8 @@ func createTables(ctx context.Context, db *sql.DB, d *dialect) error {
 	}
 	for _, statement := range ddl.Statements(d.ddl) {
 		_, index, _ := strings.Cut(statement, " ON ")
-		if strings.HasPrefix(statement, "CREATE INDEX") && indexes[index] || isForHistory(statement) {
+		indexExists := strings.HasPrefix(statement, "CREATE INDEX") && indexes[index]
+		if indexExists || isForHistory(statement) {
 			continue
 		}
 		if err := ddl.Run(ctx, db, statement); err != nil {
@@ -212,10 +221,18 @@ func (w widths) check(b *storage.Batch) error {
 }
 
 func (w widths) branch(b *storage.Branch) error {
-	err := errors.Join(w.fits("branch_table.branch_type", b.Type.String()), w.fits("branch_table.resource_id", b.ResourceID), w.fits("branch_table.client_id", b.ClientID),
-		w.fits("branch_table.application_data", b.ApplicationData), w.fits("qiao_branch.request_key", b.RequestKey))
-	if !b.Locked || err != nil {
+	err := errors.Join(
+		w.fits("branch_table.branch_type", b.Type.String()),
+		w.fits("branch_table.resource_id", b.ResourceID),
+		w.fits("branch_table.client_id", b.ClientID),
+		w.fits("branch_table.application_data", b.ApplicationData),
+		w.fits("qiao_branch.request_key", b.RequestKey),
+	)
+	if err != nil {
 		return err
+	}
+	if !b.Locked {
+		return nil
 	}
 	return storage.EachRow(b.LockKey, func(table, pk string) error {
 		return errors.Join(w.fits("lock_table.table_name", table), w.fits("lock_table.pk", pk),
@@ -272,7 +289,8 @@ func (s *Store) text(what, a, b string) error {
 		return fmt.Errorf("%w: %s takes up to %d bytes of a statement, and max_allowed_packet is %d: raise it in the database", ErrTooLong, what, n, s.packet)
 	}
 	for _, text := range []string{a, b} {
-		if !utf8.ValidString(text) || !s.dialect.zero && strings.IndexByte(text, 0) >= 0 {
+		forbiddenNUL := !s.dialect.zero && strings.IndexByte(text, 0) >= 0
+		if forbiddenNUL || !utf8.ValidString(text) {
 			return fmt.Errorf("%w: %s has the text %.60q, which it cannot keep", ErrBadText, what, protocol.HideCredentials(text))
 		}
 	}

@@ -46,7 +46,8 @@ func DSN(kind, address, user, password string) (string, error) {
 		return "", fmt.Errorf("%w: %q names several hosts; name one: an address that follows the primary", ErrConfig, protocol.HideCredentials(address))
 	}
 	d := dialects[kind]
-	if d == nil || dialects[u.Scheme] != d && !(u.Scheme == "postgres" && d == postgresqlDialect) {
+	schemeMatches := dialects[u.Scheme] == d || (u.Scheme == "postgres" && d == postgresqlDialect)
+	if d == nil || !schemeMatches {
 		return "", fmt.Errorf("%w: %q is no URL for a database of type %q; want jdbc:mysql://…, jdbc:mariadb://… or jdbc:postgresql://…",
 			ErrConfig, protocol.HideCredentials(address), kind)
 	}
@@ -115,7 +116,8 @@ func mysqlTLS(query url.Values) (name string, err error) {
 	case "VERIFY_CA", "VERIFY_IDENTITY", "VERIFY_FULL":
 		name = "true"
 	case "REQUIRED", "TRUST":
-		name, files.CA = "skip-verify", ""
+		name = "skip-verify"
+		files.CA = ""
 	case "PREFERRED":
 		name = "preferred"
 	case "DISABLED", "DISABLE": // an empty name turns TLS off
@@ -127,7 +129,7 @@ func mysqlTLS(query url.Values) (name string, err error) {
 		return "", fmt.Errorf("%w: sslMode=%s in the URL of the database: want REQUIRED, VERIFY_CA, VERIFY_IDENTITY, PREFERRED or DISABLED", ErrConfig, query.Get("sslMode"))
 	}
 	if name == "" || name == "preferred" {
-		if files.Cert+files.Key != "" {
+		if files.Cert != "" || files.Key != "" {
 			return "", fmt.Errorf("%w: sslcert and sslkey in the URL of the database are for connections with TLS: add sslMode=VERIFY_IDENTITY", ErrConfig)
 		}
 		return name, nil

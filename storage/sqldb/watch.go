@@ -31,23 +31,7 @@ func (n *node) watch(life context.Context, every time.Duration) {
 			return
 		}
 		ctx, cancel := context.WithTimeout(life, n.s.timeout)
-		_, err := n.java.detect(ctx, false)
-		if err == nil {
-			err = n.java.keep(ctx)
-		}
-		if err == nil {
-			err = n.s.recheckDamaged(ctx)
-		}
-		rest := reapEvery
-		if n.java.present() {
-			rest = reapBesideJava
-		}
-		if err == nil && time.Since(reaped) >= rest {
-			err = n.cleanUp(ctx)
-			if err == nil {
-				reaped = time.Now()
-			}
-		}
+		err := n.runChecks(ctx, &reaped)
 		cancel()
 		switch {
 		case err == nil:
@@ -57,6 +41,33 @@ func (n *node) watch(life context.Context, every time.Duration) {
 			n.s.logger.Warn("the checks for other coordinators on the same tables failed; trying again", "error", err)
 		}
 	}
+}
+
+// runChecks runs one round of watch, and stops at the first error. It calls cleanUp only if enough time has passed
+// since *lastCleanUp, and updates *lastCleanUp if that call succeeds.
+func (n *node) runChecks(ctx context.Context, lastCleanUp *time.Time) error {
+	if _, err := n.java.detect(ctx, false); err != nil {
+		return err
+	}
+	if err := n.java.keep(ctx); err != nil {
+		return err
+	}
+	if err := n.s.recheckDamaged(ctx); err != nil {
+		return err
+	}
+
+	interval := reapEvery
+	if n.java.present() {
+		interval = reapBesideJava
+	}
+	if time.Since(*lastCleanUp) < interval {
+		return nil
+	}
+	if err := n.cleanUp(ctx); err != nil {
+		return err
+	}
+	*lastCleanUp = time.Now()
+	return nil
 }
 
 // cleanUp resolves two problems that other coordinators can cause: a worker id that is used twice, and rows that belong
@@ -97,9 +108,13 @@ func (n *node) avoidClash(ctx context.Context) error {
 		}
 		return err
 	})
-	if err != nil || !clash.Valid {
+	if err != nil {
 		return err
 	}
+	if !clash.Valid {
+		return nil
+	}
+
 	_, worker, err := n.changeWorkerID(ctx)
 	if err != nil {
 		return fmt.Errorf("another coordinator has worker id %d, as id %d shows, and there is no other: %w", old, clash.Int64, err)

@@ -44,7 +44,14 @@ type changeWriter struct {
 }
 
 func (s *Store) newChangeWriter(ctx context.Context, tx querier) *changeWriter {
-	return &changeWriter{d: s.dialect, ascii: s.ascii, widths: s.widths, indexes: s.indexes, now: time.Now().UnixMicro(), run: func(st *statement) (sql.Result, error) { return st.exec(ctx, tx) }}
+	return &changeWriter{
+		d:       s.dialect,
+		ascii:   s.ascii,
+		widths:  s.widths,
+		indexes: s.indexes,
+		now:     time.Now().UnixMicro(),
+		run:     func(st *statement) (sql.Result, error) { return st.exec(ctx, tx) },
+	}
 }
 
 // maxScript is the size in bytes above which a script is sent before another statement is added. A long last statement
@@ -78,9 +85,11 @@ func (w *changeWriter) flush() (changed int64) {
 		return 0
 	}
 	result, err := w.run(s)
-	if err == nil {
-		changed, err = result.RowsAffected()
+	if err != nil {
+		w.err = fmt.Errorf("write to the tables: %w", err)
+		return 0
 	}
+	changed, err = result.RowsAffected()
 	if err != nil {
 		w.err = fmt.Errorf("write to the tables: %w", err)
 	}

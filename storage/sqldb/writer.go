@@ -75,7 +75,8 @@ func (w *writer) writeBefore(requests []request, others bool) {
 		batches[i] = r.batch
 	}
 	results, err := w.commit(batches, others)
-	if len(requests) > 1 && (errors.Is(err, errRefused) || errors.Is(err, errLockTimeout) || errors.Is(err, storage.ErrFull)) {
+	oneMayBeAtFault := errors.Is(err, errRefused) || errors.Is(err, errLockTimeout) || errors.Is(err, storage.ErrFull)
+	if oneMayBeAtFault && len(requests) > 1 {
 		for i := range requests {
 			if one := w.s.rejectStale(requests[i : i+1]); len(one) > 0 {
 				w.writeBefore(one, true)
@@ -111,7 +112,10 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 		}
 		s.cache.invalidate(g)
 		again, err := s.classifyFailure(err, attempt)
-		if !again || time.Since(started) > s.timeout || errors.Is(err, errLockTimeout) && s.stopAfterLockTimeout(batches, others) {
+		if !again || time.Since(started) > s.timeout {
+			return nil, err
+		}
+		if errors.Is(err, errLockTimeout) && s.stopAfterLockTimeout(batches, others) {
 			return nil, err
 		}
 		select {
@@ -199,24 +203,36 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if err := c.write(cw); err != nil {
 		return false, err
 	}
-	if unanswered := tx.commit(ctx); unanswered == nil {
-		s.doubted.Store(0)
-	} else {
-		s.doubted.Store(w.mark)
-		tx.close() // otherwise resolveCommit would wait for the locks of tx
-		committed, err := w.resolveCommit()
-		switch {
-		case err != nil:
-			return false, fmt.Errorf("%w: %w; %w", storage.ErrUnknown, unanswered, err)
-		case !committed:
-			return false, fmt.Errorf("commit: %w", unanswered)
-		}
+	if err := w.commitTx(ctx, tx); err != nil {
+		return false, err
 	}
+
 	s.cache.put(g)
 	if purged {
 		s.purged.Store(g.clock)
 	}
 	return true, nil
+}
+
+// commitTx commits tx. If the COMMIT fails, commitTx reads the writer's mark to find out whether the commit took
+// effect anyway. If that cannot be determined, the error wraps storage.ErrUnknown.
+func (w *writer) commitTx(ctx context.Context, tx *transaction) error {
+	commitErr := tx.commit(ctx)
+	if commitErr == nil {
+		w.s.doubted.Store(0)
+		return nil
+	}
+
+	w.s.doubted.Store(w.mark)
+	tx.close() // otherwise resolveCommit would wait for the locks of tx
+	committed, err := w.resolveCommit()
+	if err != nil {
+		return fmt.Errorf("%w: %w; %w", storage.ErrUnknown, commitErr, err)
+	}
+	if !committed {
+		return fmt.Errorf("commit: %w", commitErr)
+	}
+	return nil
 }
 
 const (

@@ -15,7 +15,8 @@ import (
 // milliseconds, and the key expires ttl later.
 func (w *world) beginWithKey(key byte, at int64, lasts time.Duration) *storage.Batch {
 	b := w.begun()
-	b.At, b.Global.BeganAt = at, at
+	b.At = at
+	b.Global.BeganAt = at
 	entry := storage.Claim{Key: [16]byte{key}, Digest: [8]byte{byte(b.Global.ID)}, ExpiresAt: at + lasts.Milliseconds()}
 	b.Global.Labels = b.Global.Labels.With(storage.LabelClaim, entry.String())
 	return b

@@ -23,11 +23,12 @@ func testLockConflict(w *world) {
 			w.requireHeld(err, held.Key, holder, branch)
 		}
 	})
-	w.apply(other, &storage.Batch{Add: []storage.Branch{w.branch("t:3"), func() storage.Branch {
-		elsewhere := w.branch("t:1")
-		elsewhere.ResourceID = resource + "2"
-		return elsewhere
-	}()}})
+
+	// The same table and primary key in another resource is a different row.
+	freeRow := w.branch("t:3")
+	otherResource := w.branch("t:1")
+	otherResource.ResourceID = resource + "2"
+	w.apply(other, &storage.Batch{Add: []storage.Branch{freeRow, otherResource}})
 }
 
 // testLockConflictStatus checks that a lock conflict reports the holder's current status, not the status that it had

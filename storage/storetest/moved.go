@@ -30,7 +30,9 @@ func testWhole(w *world) {
 	}}
 	first := w.branch("t:1,2")
 	second := w.branch("t:3")
-	first.ID, second.ID, second.Locked = s.Global.ID+9, s.Global.ID+4, false
+	first.ID = s.Global.ID + 9
+	second.ID = s.Global.ID + 4
+	second.Locked = false
 	first.RegisteredAt = second.RegisteredAt // branches keep the order of the slice, even with equal times and descending ids
 	s.Branches = []storage.Branch{first, second}
 	require.NoError(w, w.store.Apply(w.Context(), storage.Whole(&s)))

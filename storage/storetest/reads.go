@@ -40,7 +40,8 @@ func testDue(w *world) {
 		global.DueAt = dueAt
 		return w.apply(s, &storage.Batch{Global: &global})
 	}
-	first, second = move(first, startMillis+200_000), move(second, 0)
+	first = move(first, startMillis+200_000)
+	second = move(second, 0)
 	w.apply(third, finishing(protocol.StatusCommitted))
 	w.twice(func() { require.Equal(w, []string{first.XID}, due(startMillis+300_000, 10)) })
 	move(second, startMillis)

@@ -13,7 +13,8 @@ import (
 )
 
 func testBegin(w *world) {
-	require.False(w, func() bool { s := w.load("127.0.0.1:8091:1"); return s.Exists() }())
+	missing := w.load("127.0.0.1:8091:1")
+	require.False(w, missing.Exists())
 	s := w.begin()
 	require.EqualValues(w, 1, s.Revision)
 	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })

@@ -189,10 +189,13 @@ func newShipping() *shipping {
 			return false, saga.Halt(err) // the coordinator retries the step
 		}
 		paid, err := saga.Await[bool](c, "paid", 3*month)
-		if err == nil && !paid {
-			err = errors.New("declined")
+		if err != nil {
+			return paid, err
 		}
-		return paid, err
+		if !paid {
+			return false, errors.New("declined")
+		}
+		return true, nil
 	})
 	s.Timeout = 4 * month
 	return s

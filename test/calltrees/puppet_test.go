@@ -57,10 +57,13 @@ func (p *puppet) do(c command) (reply string, err error) {
 
 // print writes a line of an HTTP reply.
 func (p *puppet) print(line string, flush bool) error {
-	_, err := p.do(command{Op: "PRINT", Text: line + "\n"})
-	if err == nil && flush {
-		_, err = p.do(command{Op: "FLUSH"})
+	if _, err := p.do(command{Op: "PRINT", Text: line + "\n"}); err != nil {
+		return err
 	}
+	if !flush {
+		return nil
+	}
+	_, err := p.do(command{Op: "FLUSH"})
 	return err
 }
 

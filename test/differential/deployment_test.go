@@ -55,7 +55,11 @@ func (d deployment) database() database {
 func (d deployment) create(t *testing.T) (dsn string, admin *sql.DB) {
 	dsn = createDatabase(t, d.database())
 	if d.options != "" {
-		dsn += map[bool]string{false: "?", true: "&"}[strings.Contains(dsn, "?")] + d.options
+		separator := "?"
+		if strings.Contains(dsn, "?") {
+			separator = "&"
+		}
+		dsn += separator + d.options
 	}
 	admin, err := sql.Open(d.database().driver, dsn)
 	require.NoError(t, err)

@@ -131,16 +131,19 @@ func (s *Service) work(ctx context.Context, tx Transaction) ([]Answer, error) {
 		return nil, err
 	}
 	answers, err := answersOf(ctx, local, tx.Statements)
-	if err == nil && tx.Independent != nil {
-		err = s.client.TM().Run(ctx, tm.Options{Name: "independent", Propagation: tm.RequiresNew}, func(ctx context.Context) error {
+	if err != nil {
+		return nil, errors.Join(err, local.Rollback())
+	}
+	if tx.Independent != nil {
+		err := s.client.TM().Run(ctx, tm.Options{Name: "independent", Propagation: tm.RequiresNew}, func(ctx context.Context) error {
 			_, err := answersOf(ctx, s.db, tx.Independent)
 			return err
 		})
+		if err != nil {
+			return nil, errors.Join(err, local.Rollback())
+		}
 	}
-	switch {
-	case err != nil:
-		return nil, errors.Join(err, local.Rollback())
-	case tx.Abandoned:
+	if tx.Abandoned {
 		return answers, nil
 	}
 	return answers, local.Commit()

@@ -65,7 +65,8 @@ func (c chaos) run(ctx context.Context, out io.Writer) (err error) {
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets the child stop the processes that it started
 	cmd.WaitDelay = patience
 	cmd.Env = append(os.Environ(), labVariable+"="+string(text), "TMPDIR="+c.disks())
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Stdout = out
+	cmd.Stderr = out
 	return child.IsolatedBy(c.lab(), cmd)
 }
 
@@ -114,10 +115,7 @@ func inLab(text string) (code int) {
 	var c chaos
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := json.Unmarshal([]byte(text), &c)
-	if err == nil {
-		err = c.strikeAll(ctx)
-	}
+	err := c.decodeAndRun(ctx, text)
 	if err == nil {
 		return 0
 	}
@@ -127,6 +125,14 @@ func inLab(text string) (code int) {
 		fmt.Println("what the programs had is kept in", filepath.Join(c.Dir, "kept"), kept)
 	}
 	return 1
+}
+
+// decodeAndRun fills c from its JSON encoding, and then runs all strikes.
+func (c *chaos) decodeAndRun(ctx context.Context, text string) error {
+	if err := json.Unmarshal([]byte(text), c); err != nil {
+		return err
+	}
+	return c.strikeAll(ctx)
 }
 
 // strikeAll starts the cluster and the shops, and injects the planned faults one after another. It then lets the shops

@@ -111,7 +111,8 @@ func (n *node) standing(ctx context.Context) (s standing, err error) {
 		return s, err
 	}
 	defer answer.Body.Close()
-	return s, json.NewDecoder(answer.Body).Decode(&s)
+	err = json.NewDecoder(answer.Body).Decode(&s)
+	return s, err
 }
 
 // leader waits until some node reports that it is the leader, and returns that node.

@@ -143,9 +143,10 @@ func (l *load) transaction(ctx context.Context) {
 	l.want(t.XID(), open)
 	l.noteBegin()
 	row := l.last.Add(1)
-	if _, err := l.client.RM().RegisterBranch(ctx, rm.Registration{
+	registration := rm.Registration{
 		XID: t.XID(), Type: protocol.TypeAT, ResourceID: resource, LockKey: fmt.Sprint("account:", row), RequestKey: t.XID(),
-	}); err != nil {
+	}
+	if _, err := l.client.RM().RegisterBranch(ctx, registration); err != nil {
 		l.fail("register", err)
 		return // the timeout will roll the transaction back
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -94,7 +95,8 @@ func startFirst(ctx context.Context, program, dir string, flags []string) (*flee
 
 // cluster runs "qiao cluster" with the given arguments against this node.
 func (n *node) cluster(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, n.process.Command[0], append(append([]string{"cluster"}, args...), "--server", n.process.Address)...)
+	cmdArgs := slices.Concat([]string{"cluster"}, args, []string{"--server", n.process.Address})
+	cmd := exec.CommandContext(ctx, n.process.Command[0], cmdArgs...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w\n%s", args, err, out)
 	}

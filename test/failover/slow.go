@@ -63,14 +63,19 @@ func (s slowness) end(ctx context.Context) error {
 // memory.
 func (s slowness) disk(dir string, writes int) error {
 	var stat syscall.Stat_t
-	if err := syscall.Stat(dir, &stat); err != nil || s == "" || unix.Major(uint64(stat.Dev)) == 0 {
-		// major number 0 means tmpfs
+	if err := syscall.Stat(dir, &stat); err != nil {
 		return err
 	}
+	inMemory := unix.Major(uint64(stat.Dev)) == 0 // major number 0 means tmpfs
+	if s == "" || inMemory {
+		return nil
+	}
 	device := fmt.Sprintf("%d:%d", unix.Major(uint64(stat.Dev)), unix.Minor(uint64(stat.Dev)))
-	path, text := filepath.Join(string(s), "blkio.throttle.write_iops_device"), fmt.Sprint(device, " ", writes)
+	path := filepath.Join(string(s), "blkio.throttle.write_iops_device") // cgroup v1
+	text := fmt.Sprint(device, " ", writes)
 	if _, err := os.Stat(path); err != nil {
-		path, text = filepath.Join(string(s), "io.max"), fmt.Sprint(device, " wiops=", writes)
+		path = filepath.Join(string(s), "io.max") // cgroup v2
+		text = fmt.Sprint(device, " wiops=", writes)
 		if writes == anyWrites {
 			text = device + " wiops=max"
 		}

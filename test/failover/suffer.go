@@ -156,19 +156,29 @@ func fill(path string) error {
 		return err
 	}
 	defer file.Close()
-	const written = 4 << 20
-	free, err := disk.FreeBytes(filepath.Dir(path))
-	if err == nil && free > written {
-		err = disk.Allocate(file, free-written)
-	}
-	if err == nil {
-		_, err = file.Seek(0, io.SeekEnd)
-	}
-	if err != nil {
+	if err := preallocate(file, filepath.Dir(path)); err != nil {
 		return fmt.Errorf("fill the disk: %w", err)
 	}
-	if _, err := io.CopyBuffer(struct{ io.Writer }{file}, zeros{}, make([]byte, 1<<20)); !errors.Is(err, syscall.ENOSPC) {
+	// Write until the disk is full. The wrapper hides the file's ReadFrom method, so that CopyBuffer uses the buffer.
+	_, err = io.CopyBuffer(struct{ io.Writer }{file}, zeros{}, make([]byte, 1<<20))
+	if !errors.Is(err, syscall.ENOSPC) {
 		return fmt.Errorf("fill the disk: %w", err)
 	}
 	return nil
+}
+
+// preallocate extends file over all free space in dir except for the last 4 MiB, and seeks to the file's end.
+func preallocate(file *os.File, dir string) error {
+	const leftFree = 4 << 20
+	free, err := disk.FreeBytes(dir)
+	if err != nil {
+		return err
+	}
+	if free > leftFree {
+		if err := disk.Allocate(file, free-leftFree); err != nil {
+			return err
+		}
+	}
+	_, err = file.Seek(0, io.SeekEnd)
+	return err
 }

@@ -129,11 +129,11 @@ func (f *failpoints) reach(step string) {
 func answering[Q, A any](do func(context.Context, Q) (A, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var question Q
-		err := json.NewDecoder(r.Body).Decode(&question)
-		var answer A
-		if err == nil {
-			answer, err = do(r.Context(), question)
+		if err := json.NewDecoder(r.Body).Decode(&question); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
 		}
+		answer, err := do(r.Context(), question)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
@@ -158,11 +158,11 @@ func ask[A any](ctx context.Context, web *http.Client, url string, question any)
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = errors.New(string(bytes.TrimSpace(text)))
-	}
 	if err != nil {
 		return answer, fmt.Errorf("%s: %w", url, err)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return answer, fmt.Errorf("%s: %w", url, errors.New(string(bytes.TrimSpace(text))))
 	}
 	return answer, json.Unmarshal(text, &answer)
 }

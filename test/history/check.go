@@ -70,7 +70,8 @@ func (c *checker) index() bool {
 	for _, row := range slices.Sorted(maps.Keys(c.history.Lists)) {
 		for at, number := range c.history.Lists[row] {
 			w, known := c.writers[number]
-			switch _, twice := c.positions[number]; {
+			_, twice := c.positions[number]
+			switch {
 			case !known || c.step(w).Row != row:
 				c.report(WrongHistory, "%s ends with %d in it, which no transaction appended there", row, number)
 			case twice:
@@ -278,7 +279,10 @@ func (c *checker) ownAppends(reader writer, s Step, seen int) bool {
 		if own.Kind != Append || own.Row != s.Row {
 			continue
 		}
-		if at, stayed := c.positions[own.Number]; stayed && (at < seen) != (j < reader.step) {
+		at, stayed := c.positions[own.Number]
+		wasRead := at < seen
+		precedesRead := j < reader.step
+		if stayed && wasRead != precedesRead {
 			c.report(ForgottenAppend, "transaction %d read %v in %s, where it appended %d itself, as step %d; the read is step %d",
 				t.ID, s.Read, s.Row, own.Number, j+1, reader.step+1)
 			return false
@@ -302,11 +306,16 @@ func (c *checker) directions() {
 	for _, row := range slices.Sorted(maps.Keys(payments)) {
 		for _, first := range payments[row] {
 			t := c.transaction(first.transaction)
+			if t.Outcome != Committed {
+				continue
+			}
 			pending := c.step(first)
 			for _, second := range payments[row] {
 				s := c.step(second)
-				if t.Outcome == Committed && second.transaction != first.transaction &&
-					(s.Number < 0) != (pending.Number < 0) && pending.End < s.Begin && s.End < t.Asked {
+				otherTransaction := second.transaction != first.transaction
+				opposite := (s.Number < 0) != (pending.Number < 0)
+				whilePending := pending.End < s.Begin && s.End < t.Asked
+				if otherTransaction && opposite && whilePending {
 					c.report(OppositePayments, "transaction %d changed %s by %d while %d of transaction %d was pending",
 						c.transaction(second.transaction).ID, row, s.Number, pending.Number, t.ID)
 				}

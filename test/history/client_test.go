@@ -210,11 +210,11 @@ func (w work) act(ctx context.Context, a action, t *Transaction) error {
 			break
 		}
 		_, read, err := w.read(ctx, a.Row, "")
-		if err == nil || errors.Is(err, sql.ErrNoRows) {
-			add(Step{Kind: PlainRead, Row: list, Read: read, Begin: w.began, End: now()})
-			err = nil
+		if err != nil && !errors.Is(err, sql.ErrNoRows) {
+			return err
 		}
-		return err
+		add(Step{Kind: PlainRead, Row: list, Read: read, Begin: w.began, End: now()})
+		return nil
 	case locks, keeps, rewrites:
 	}
 	suffix := " FOR UPDATE"

@@ -32,14 +32,14 @@ var (
 // TestMain runs the tests or, with -service, one process of the application.
 func TestMain(m *testing.M) {
 	flag.Parse()
-	err := flag.Set("test.parallel", "4") // the tests wait most of the time
-	if err == nil && *serviceFile == "" {
+	if err := flag.Set("test.parallel", "4"); err != nil { // the tests wait most of the time
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	if *serviceFile == "" {
 		os.Exit(m.Run())
 	}
-	if err == nil {
-		err = beService(*serviceFile)
-	}
-	if err != nil {
+	if err := beService(*serviceFile); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

@@ -145,16 +145,19 @@ func (o *order) groups() (groups [][]int) {
 	var path, stack []int // path replaces the call stack; stack holds the nodes that belong to no component yet
 	count := 0
 	enter := func(node int) {
-		number[node], low[node] = count, count
+		number[node] = count
+		low[node] = count
 		count++
 		open[node] = true
-		path, stack = append(path, node), append(stack, node)
+		path = append(path, node)
+		stack = append(stack, node)
 	}
 	for root := range n {
 		if number[root] != unseen {
 			continue
 		}
-		for enter(root); len(path) > 0; {
+		enter(root)
+		for len(path) > 0 {
 			node := path[len(path)-1]
 			if next[node] < len(o.edges[node]) {
 				to := o.edges[node][next[node]].to
@@ -233,8 +236,9 @@ func (o *order) shortest(group []int) (best []link) {
 // search is breadth-first. Edges between two time nodes have length 0, so they are followed first.
 func (o *order) circleFrom(start int, within map[int]bool) (circle []link, cost int) {
 	came := map[int]link{}
-	now, later := []int{start}, []int(nil)
-	for ; len(now) > 0; now, later, cost = later, nil, cost+1 {
+	now := []int{start} // the nodes at distance cost from start
+	for len(now) > 0 {
+		var later []int // the nodes at distance cost+1
 		for len(now) > 0 {
 			node := now[len(now)-1]
 			now = now[:len(now)-1]
@@ -253,6 +257,8 @@ func (o *order) circleFrom(start int, within map[int]bool) (circle []link, cost 
 				}
 			}
 		}
+		now = later
+		cost++
 	}
 	return nil, len(within) + 1
 }
@@ -280,7 +286,10 @@ func (o *order) nameOf(circle []link) string {
 			count[l.why.relation]++
 			rows[l.why.row] = true
 		}
-		kept = kept || l.why.relation == missed && l.from < o.transactions
+		// Only the anti-dependency of a KeptRead starts at a decision node. For other reads, it starts at a time node.
+		if l.why.relation == missed && l.from < o.transactions {
+			kept = true
+		}
 	}
 	switch {
 	case count[missed] == 0 && count[shown] == 0:

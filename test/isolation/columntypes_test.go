@@ -50,7 +50,10 @@ func TestPreset2ComparesValuesOfEveryType(t *testing.T) {
 		run(t.Context(), t, b.usual, "INSERT INTO typed VALUES (1, "+strings.Join(values, ", ")+")")
 		save := "UPDATE typed SET " + strings.Join(assignments, ", ") + " WHERE id "
 		writers := b.waysToWrite(t)
-		separator := map[bool]string{true: "&", false: "?"}[strings.Contains(b.dsn, "?")]
+		separator := "?"
+		if strings.Contains(b.dsn, "?") {
+			separator = "&"
+		}
 		b.dsn += separator + map[string]string{"mysql": "parseTime=true&time_zone=%27%2B08:00%27", "pgx": "timezone=Asia/Shanghai&extra_float_digits=0"}[b.driver]
 		w := b.usePreset2(t)
 		var pool *qiaopgx.Pool

@@ -101,8 +101,11 @@ func (m *mixed) testChanges(t *testing.T, server string, changes []change) {
 	for _, m.zoneUnknown = range []bool{true, false} {
 		m.reopen(t, datasource.Config{ResourceID: resourceID})
 		for i, c := range changes {
-			// What needs no zone must work without it, and what Java cannot do must be kept from it with the zone, too.
-			if c.server != "" && c.server != server || c.by == javaToo && !m.zoneUnknown || c.by == goOnly && m.zoneUnknown {
+			otherServer := c.server != "" && c.server != server
+			// A change that needs no time zone must work without JavaZone, and a change that Java cannot undo must be
+			// kept from Java even with JavaZone. The opposite combinations add nothing.
+			redundant := c.by == javaToo && !m.zoneUnknown || c.by == goOnly && m.zoneUnknown
+			if otherServer || redundant {
 				continue
 			}
 			c = c.named(fmt.Sprintf("t%d_%t", i, m.zoneUnknown))

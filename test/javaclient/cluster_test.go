@@ -161,7 +161,11 @@ func TestJavaClientsOfACluster(t *testing.T) {
 			s := w.begin(t, ample)
 			require.NoError(t, s.join())
 			told := s.end(well)
-			require.Equal(t, map[bool]string{true: "committed", false: "RollbackDone"}[well], told.Outcome, told.Error)
+			wantOutcome := "RollbackDone"
+			if well {
+				wantOutcome = "committed"
+			}
+			require.Equal(t, wantOutcome, told.Outcome, told.Error)
 			require.Equal(t, well, s.check(told, true))
 		}
 	})

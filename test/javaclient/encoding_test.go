@@ -100,15 +100,7 @@ func (tp *tap) pass(side int, from, to net.Conn) {
 		if err != nil {
 			return
 		}
-		n, err := frame.Length(header, frame.MaxLen)
-		b := make([]byte, n)
-		var f frame.Frame
-		if err == nil {
-			_, err = io.ReadFull(r, b)
-		}
-		if err == nil {
-			f, err = frame.Decode(b)
-		}
+		b, f, err := readFrame(r, header)
 		tp.mu.Lock()
 		tp.frames[side] = append(tp.frames[side], f)
 		if err != nil {
@@ -122,6 +114,20 @@ func (tp *tap) pass(side int, from, to net.Conn) {
 			return
 		}
 	}
+}
+
+// readFrame reads the frame whose header has been peeked from r, and returns its bytes and its decoded form.
+func readFrame(r io.Reader, header []byte) ([]byte, frame.Frame, error) {
+	n, err := frame.Length(header, frame.MaxLen)
+	if err != nil {
+		return nil, frame.Frame{}, err
+	}
+	b := make([]byte, n)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return nil, frame.Frame{}, err
+	}
+	f, err := frame.Decode(b)
+	return b, f, err
 }
 
 // check verifies that all recorded messages used the encoding e. They must include phase-two requests and an error

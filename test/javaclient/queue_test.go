@@ -130,10 +130,11 @@ func (q queueTest) start(t *testing.T, path, x string, steps []sqlStep) <-chan o
 	go func() {
 		var o outcome
 		answer, err := q.post(xid.NewContext(t.Context(), x), q.java+path, bytes.NewReader(body))
-		if err == nil {
-			err = json.Unmarshal(answer, &o.results)
+		if err != nil {
+			done <- outcome{err: err}
+			return
 		}
-		o.err = err
+		o.err = json.Unmarshal(answer, &o.results)
 		done <- o
 	}()
 	return done

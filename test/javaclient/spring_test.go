@@ -112,12 +112,13 @@ func startBanks(t *testing.T) *banks {
 func (b *banks) add(w http.ResponseWriter, r *http.Request) {
 	result, err := b.db.ExecContext(r.Context(), "UPDATE account SET money = money + ? WHERE owner = ?",
 		r.FormValue("money"), r.FormValue("owner"))
-	if err == nil {
-		var n int64
-		n, err = result.RowsAffected()
-		if n != 1 {
-			err = errors.Join(err, fmt.Errorf("no account of %s", r.FormValue("owner")))
-		}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	n, err := result.RowsAffected()
+	if n != 1 {
+		err = errors.Join(err, fmt.Errorf("no account of %s", r.FormValue("owner")))
 	}
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -142,10 +143,13 @@ func (b *banks) ask(ctx context.Context, address string, arguments url.Values) (
 	}
 	body, err := io.ReadAll(response.Body)
 	err = errors.Join(err, response.Body.Close())
-	if err == nil && response.StatusCode != http.StatusOK {
-		err = &refusal{string(body)}
+	if err != nil {
+		return string(body), err
 	}
-	return string(body), err
+	if response.StatusCode != http.StatusOK {
+		return string(body), &refusal{string(body)}
+	}
+	return string(body), nil
 }
 
 // refusal is the error for a bank's failure reply.

@@ -128,10 +128,13 @@ func (s *stock) post(ctx context.Context, address string, body io.Reader) ([]byt
 	}
 	answer, err := io.ReadAll(response.Body)
 	err = errors.Join(err, response.Body.Close())
-	if err == nil && response.StatusCode != http.StatusOK {
-		err = errors.New(string(answer))
+	if err != nil {
+		return answer, err
 	}
-	return answer, err
+	if response.StatusCode != http.StatusOK {
+		return answer, errors.New(string(answer))
+	}
+	return answer, nil
 }
 
 // order is a transaction that debits an account by 1, waits for a payment, and commits unless the payment is declined.

@@ -397,7 +397,8 @@ func (e *env) commitInTime(ctx context.Context, timeout time.Duration, failure e
 		if err == nil {
 			err = tx.Commit(ctx)
 		}
-		if !e.relay.Clear() {
+		trapFired := !e.relay.Clear()
+		if trapFired {
 			return s, tx, err
 		}
 		require.True(e.t, errors.Is(err, rm.ErrNotActive) || errors.Is(err, tm.ErrTimedOut), "%v", err)

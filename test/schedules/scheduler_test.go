@@ -370,14 +370,22 @@ func (s *scheduler) areBlocked(active []*actor, after time.Duration) (bool, erro
 	n := len(active)
 	deciding := slices.DeleteFunc(slices.Clone(active), func(a *actor) bool { return !a.deciding })
 	blocked, err := testenv.BusinessLockWaits(s.ctx, s.db.plain)
-	if err == nil && blocked < n && blocked >= len(deciding) && s.db.server == mySQL && after > 4*lastLook {
-		// MySQL does not list the waits of transactions that have only read. Taking a slow query for one only changes the
-		// order, but a slow rollback would end the waits for it.
-		err = s.db.plain.QueryRowContext(s.ctx, "SELECT count(*) - 1 FROM information_schema.processlist "+
-			"WHERE db = DATABASE() AND command IN ('Query', 'Execute')").Scan(&blocked)
-	}
-	if err != nil || blocked < n || len(s.events) > 0 {
+	if err != nil {
 		return false, err
+	}
+	// MySQL does not list the waits of transactions that have only read, so after a while every running query counts as
+	// a wait. Mistaking a slow query for a wait only changes the order. But mistaking a slow rollback for a wait would
+	// end the waits for that rollback, so the listed waits must cover all deciding actors.
+	mayHaveUnlistedWaits := s.db.server == mySQL && blocked < n && after > 4*lastLook
+	if mayHaveUnlistedWaits && blocked >= len(deciding) {
+		err := s.db.plain.QueryRowContext(s.ctx, "SELECT count(*) - 1 FROM information_schema.processlist "+
+			"WHERE db = DATABASE() AND command IN ('Query', 'Execute')").Scan(&blocked)
+		if err != nil {
+			return false, err
+		}
+	}
+	if blocked < n || len(s.events) > 0 {
+		return false, nil
 	}
 	for _, a := range s.active() {
 		a.blocked = true

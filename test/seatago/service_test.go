@@ -74,12 +74,13 @@ func serve(settings string) error {
 	}
 	http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		var order work
-		err := json.NewDecoder(r.Body).Decode(&order)
-		if err == nil {
-			err = tm.WithGlobalTx(r.Context(), &tm.GtxConfig{Name: "test", Timeout: time.Minute}, func(ctx context.Context) error {
-				return order.run(ctx, db, action)
-			})
+		if err := json.NewDecoder(r.Body).Decode(&order); err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+			return
 		}
+		err := tm.WithGlobalTx(r.Context(), &tm.GtxConfig{Name: "test", Timeout: time.Minute}, func(ctx context.Context) error {
+			return order.run(ctx, db, action)
+		})
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
 		}

@@ -158,8 +158,11 @@ func (s *source) Text(ctx context.Context) (string, error) {
 // Read implements centre.Source.
 func (s *source) Read(ctx context.Context) (map[string]string, error) {
 	items, err := s.all(ctx)
-	if err != nil || !s.isText() {
+	if err != nil {
 		return items, err
+	}
+	if !s.isText() {
+		return items, nil
 	}
 	settings, err := file.Document(s.namespace, []byte(items[contentKey]))
 	if err != nil {
@@ -171,7 +174,8 @@ func (s *source) Read(ctx context.Context) (map[string]string, error) {
 // Watch implements centre.Source.
 func (s *source) Watch(ctx context.Context, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		if s.watch(ctx, s.app.servers[rand.N(len(s.app.servers))], changed) {
+		server := s.app.servers[rand.N(len(s.app.servers))]
+		if reached := s.watch(ctx, server, changed); reached {
 			attempt = 0
 		}
 		naming.Pause(ctx, attempt)
@@ -189,21 +193,25 @@ type notification struct {
 // watch long-polls one config service for changes, until a request fails. It returns false if the service could not be
 // read at all.
 func (s *source) watch(ctx context.Context, from *webapi.Server, changed func()) (begun bool) {
+	// Check the service with a read first. A long poll cannot do that, because it blocks even if the namespace does not
+	// exist yet.
 	if _, err := s.items(ctx, from); err != nil {
-		// Check the service with a read first. A long poll cannot do that, because it blocks even if the namespace does
-		// not exist yet.
 		return false // Read reports the error.
 	}
 	changed() // Changes may have been missed before the watch began.
-	for known := int64(-1); ; {
-		about, err := json.Marshal([]notification{{Namespace: s.namespace, ID: known}})
+
+	known := int64(-1) // No version is known yet.
+	for {
+		versions, err := json.Marshal([]notification{{Namespace: s.namespace, ID: known}})
 		if err != nil {
 			return true
 		}
+		poll := webapi.Question{
+			Method: http.MethodGet, Path: "/notifications/v2", Wait: pollFor,
+			Query: url.Values{"appId": {s.app.cfg.AppID}, "cluster": {s.app.cfg.Cluster}, "notifications": {string(versions)}},
+		}
 		var news []notification
-		err = s.app.call(ctx, from, webapi.Question{Method: http.MethodGet, Path: "/notifications/v2", Wait: pollFor, Query: url.Values{
-			"appId": {s.app.cfg.AppID}, "cluster": {s.app.cfg.Cluster}, "notifications": {string(about)},
-		}}, &news)
+		err = s.app.call(ctx, from, poll, &news)
 		if err != nil && !webapi.Refused(err, http.StatusNotModified) {
 			return true
 		}

@@ -52,7 +52,8 @@ var validName = regexp.MustCompile(`^[0-9a-zA-Z_-][0-9a-zA-Z_.-]*$`)
 // withDefaults validates cfg. It returns a copy in which unset fields have their defaults, and a client for each config
 // service.
 func (cfg Config) withDefaults() (Config, []*webapi.Server, error) {
-	cfg.AppID, cfg.Cluster = cmp.Or(cfg.AppID, DefaultAppID), cmp.Or(cfg.Cluster, DefaultCluster)
+	cfg.AppID = cmp.Or(cfg.AppID, DefaultAppID)
+	cfg.Cluster = cmp.Or(cfg.Cluster, DefaultCluster)
 	for _, name := range []string{cfg.AppID, cfg.Cluster} {
 		if !validName.MatchString(name) {
 			return cfg, nil, fmt.Errorf("apollo: application and cluster %q: want letters, digits and - _ . only", name)

@@ -154,7 +154,8 @@ func answered(t *testing.T, request func(context.Context) error) {
 	for first := time.Now(); ; {
 		began := time.Now()
 		err := request(t.Context())
-		if err == nil || time.Since(began) < naming.RequestWait || time.Since(first) > patience {
+		timedOut := err != nil && time.Since(began) >= naming.RequestWait
+		if !timedOut || time.Since(first) > patience {
 			require.NoError(t, err)
 			return
 		}
@@ -167,7 +168,10 @@ func settingsChange(t *testing.T, w *world) {
 	document, ok := f.Source.(centre.Document)
 	require.True(t, ok, "a centre lends its document to others")
 	var text string
-	read := func(ctx context.Context) (err error) { text, err = document.Text(ctx); return err }
+	read := func(ctx context.Context) (err error) {
+		text, err = document.Text(ctx)
+		return err
+	}
 	answered(t, read)
 	require.Empty(t, text)
 	f.run()

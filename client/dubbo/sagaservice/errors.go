@@ -45,10 +45,12 @@ func refusal(r saga.Request, err error) error {
 	}
 	text := err.Error()
 	e := &saga.Exception{Class: rpcException, Message: message + text, Cause: err}
-	switch {
-	case errors.Is(err, base.ErrClientClosed), errors.Is(err, base.ErrDestroyedInvoker), errors.Is(err, getty.ErrSessionClosed), neverLeft(text):
+	closed := errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker) ||
+		errors.Is(err, getty.ErrSessionClosed)
+	if closed || neverLeft(text) {
 		return notSent(errors.New(e.Message))
-	case strings.HasPrefix(text, "maybe the client read timeout"):
+	}
+	if strings.HasPrefix(text, "maybe the client read timeout") {
 		e.Also = []string{socketTimeout, ioException}
 	}
 	e.NoAnswer = true

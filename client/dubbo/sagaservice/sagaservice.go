@@ -105,11 +105,12 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 
 	types := append([]string{}, r.ParameterTypes...) // triple does not accept a nil slice.
 	answer, err := service.Invoke(withCall(ctx, r.Call), r.Method, types, args)
-	if thrown, ok := answer.(java_exception.Throwabler); ok && err == nil {
-		err = thrown // Over triple, a Java exception arrives as the result.
-	}
 	if err != nil {
 		return nil, refusal(r, err)
+	}
+	if thrown, ok := answer.(java_exception.Throwabler); ok {
+		// Over triple, a Java exception arrives as the result.
+		return nil, refusal(r, thrown)
 	}
 	return plain(answer, 0)
 }
@@ -187,8 +188,13 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 			all[key] = v
 		}
 	}
-	for key, v := range map[string]string{AttachmentKey: c.Key, AttachmentInstance: c.Instance,
-		AttachmentState: url.PathEscape(c.State), AttachmentCompensates: c.Compensates} {
+	callFields := map[string]string{
+		AttachmentKey:         c.Key,
+		AttachmentInstance:    c.Instance,
+		AttachmentState:       url.PathEscape(c.State),
+		AttachmentCompensates: c.Compensates,
+	}
+	for key, v := range callFields {
 		if v != "" {
 			all[key] = v
 		}

@@ -70,10 +70,13 @@ func (tx *Tx) Branches() string {
 	receipt := tx.scope.Receipt()
 	var words []string
 	for _, text := range tx.marks {
-		switch m, marked := ext.ParseMark(text); {
-		case slices.ContainsFunc(receipt.Scopes, func(w ext.Work) bool { return w.Scope == m.Scope }):
+		mark, marked := ext.ParseMark(text)
+		isSameScope := func(w ext.Work) bool { return w.Scope == mark.Scope }
+		isUnderCall := func(callPath string) bool { return strings.HasPrefix(mark.Path, callPath) }
+		switch {
+		case slices.ContainsFunc(receipt.Scopes, isSameScope):
 			words = append(words, "known")
-		case !marked || slices.ContainsFunc(receipt.Unverified, func(path string) bool { return strings.HasPrefix(m.Path, path) }):
+		case !marked || slices.ContainsFunc(receipt.Unverified, isUnderCall):
 			words = append(words, "unverified")
 		default:
 			words = append(words, "orphan")

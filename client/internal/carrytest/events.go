@@ -31,8 +31,9 @@ type Events struct {
 func Listen(t *testing.T, err error) *Events {
 	e := &Events{XID: xid.New("carrytest:8091", lastID.Add(1)), Told: make(chan struct{}, 1)}
 	claim.Serve(t.Context(), func(_ context.Context, r claim.Request, _ string) (bool, error) {
-		event, ok := ext.ParseCallEvent(ext.Claim{RequestKey: r.ID})
-		if r.XID != e.XID || r.Service != ext.CallEventService || !ok {
+		// A call event is sent as a claim for a special service. Refuse all other claims.
+		event, isEvent := ext.ParseCallEvent(ext.Claim{RequestKey: r.ID})
+		if r.XID != e.XID || r.Service != ext.CallEventService || !isEvent {
 			return false, claim.ErrDecided
 		}
 		e.mu.Lock()
@@ -68,7 +69,11 @@ func Abandoned(t *testing.T, serve func(handler Func) Func) {
 
 	for _, how := range []string{"hangs up", "times out"} {
 		e := Listen(t, nil)
-		ctx, cancel := context.WithTimeout(t.Context(), map[string]time.Duration{"hangs up": time.Hour, "times out": time.Second}[how])
+		timeout := time.Second
+		if how == "hangs up" {
+			timeout = time.Hour
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		running := make(chan struct{})
 		require.Error(t, call(ctx, e, func(context.Context) error {
 			if how == "hangs up" {

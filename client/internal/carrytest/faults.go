@@ -21,8 +21,13 @@ func Faults(t *testing.T, serve func(handler Func) Func) {
 	ctx, scope := inflight.Enter(xid.NewContext(t.Context(), x), ext.Call{XID: x, Path: "1.", Checked: true})
 	tx := &Tx{scope: scope}
 	remote := serve(tx.Write)
+
+	// nextFault holds the fault for the next call. Each fault is injected only once.
 	var next atomic.Uint32
-	defer callfault.Install(coordinator, func(callfault.Kind, string) callfault.Fault { return callfault.Fault(next.Swap(0)) })()
+	removePlan := callfault.Install(coordinator, func(callfault.Kind, string) callfault.Fault {
+		return callfault.Fault(next.Swap(0))
+	})
+	defer removePlan()
 	call := func(ctx context.Context, f callfault.Fault) error {
 		next.Store(uint32(f))
 		return remote(ctx)
@@ -32,7 +37,8 @@ func Faults(t *testing.T, serve func(handler Func) Func) {
 	require.ErrorContains(t, call(inflight.AcceptErrors(ctx), callfault.LoseReply), "lost the reply")
 	require.Equal(t, "orphan known orphan", tx.Branches())
 
-	defer callfault.InstallHold(coordinator, func(context.Context, string) error { return context.DeadlineExceeded })()
+	removeHold := callfault.InstallHold(coordinator, func(context.Context, string) error { return context.DeadlineExceeded })
+	defer removeHold()
 	require.ErrorContains(t, remote(ctx), "deadline exceeded")
 	require.Equal(t, "orphan known orphan orphan", tx.Branches())
 }

@@ -57,7 +57,8 @@ func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 		// Ask all clients at once. They may be connected to different clusters, and only one cluster knows the XID.
 		asked++
 		go func() {
-			first, err := (*f.(*Func))(ctx, r, delivery)
+			ask := *f.(*Func)
+			first, err := ask(ctx, r, delivery)
 			select {
 			case answers <- answer{first, err}:
 			case <-done:

@@ -45,9 +45,11 @@ func Fit(receipt string, headers ...http.Header) string {
 	// over the list of scopes, which can be compacted. If the note does not fit, we first omit the name of the call,
 	// and then the name of the exception. The note is dropped only if the proxy would otherwise refuse the reply.
 	if hidden, ok := ext.ParseHiddenError(note, parsed.Transaction); ok {
-		for _, e := range []ext.HiddenError{hidden, {Exception: hidden.Exception}, {Exception: "Exception"}} {
+		variants := []ext.HiddenError{hidden, {Exception: hidden.Exception}, {Exception: "Exception"}}
+		for _, e := range variants {
 			noteLength := len(e.AppendTo(first)) - len(first)
-			if value := e.AppendTo(parsed.Within(room - noteLength)); len(value) <= room {
+			value := e.AppendTo(parsed.Within(room - noteLength))
+			if len(value) <= room {
 				return value
 			}
 		}

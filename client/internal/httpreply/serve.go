@@ -174,11 +174,16 @@ func IsSafe(method string) bool {
 // Safe methods such as GET are exempt, because their 202 only means that earlier work is still in progress.
 func (w *writer) checkAccepted(r *http.Request) {
 	ctx := r.Context()
-	// The check applies only to the branch type AT. With other types, writes do not register branches, so the scope
-	// looks idle even if the handler has written.
-	if !w.scope.Idle() || w.status != http.StatusAccepted || IsSafe(r.Method) || xid.BranchType(ctx) != xid.TypeAT {
+	acceptedWithoutWork := w.scope.Idle() && w.status == http.StatusAccepted
+	if !acceptedWithoutWork || IsSafe(r.Method) {
 		return
 	}
+	// The check applies only to the branch type AT. With other types, writes do not register branches, so the scope
+	// looks idle even if the handler has written.
+	if xid.BranchType(ctx) != xid.TypeAT {
+		return
+	}
+
 	cause := fmt.Sprintf("%s %.200q answered 202 Accepted before it had done any work", r.Method, r.URL.Path)
 	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardEarlyReply, XID: xid.FromContext(ctx), Cause: cause, Call: r.Method + " " + r.URL.Path})
 	if w.scope.Checked() {

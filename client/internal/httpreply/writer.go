@@ -64,7 +64,8 @@ func (w *writer) Unwrap() http.ResponseWriter { return w.base }
 func (w *writer) WriteHeader(status int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.status != 0 && w.status < http.StatusBadRequest && !w.finished {
+	hasSuccessStatus := w.status != 0 && w.status < http.StatusBadRequest
+	if hasSuccessStatus && !w.finished {
 		NoteLateStatus(w.scope, status)
 	}
 	switch {
@@ -86,7 +87,10 @@ func (w *writer) begin(status int, explicit bool) {
 	if w.status != 0 {
 		return
 	}
-	w.status, w.explicit, w.header, w.length = status, explicit, w.base.Header().Clone(), -1
+	w.status = status
+	w.explicit = explicit
+	w.header = w.base.Header().Clone()
+	w.length = -1
 	if n, err := strconv.ParseInt(w.header.Get("Content-Length"), 10, 64); err == nil {
 		w.length = n
 	}
@@ -108,25 +112,27 @@ func (w *writer) Write(p []byte) (int, error) {
 		return 0, http.ErrBodyNotAllowed
 	}
 	w.written += int64(len(p))
-	tasks := w.scope.HasTasks()
-	room := 0
+
+	// With tasks, the latest write stays in the buffer, so that the reply cannot complete before the tasks do.
+	keepLastWrite := w.scope.HasTasks()
+	limit := 0
 	switch {
 	case w.length >= 0 && w.written > w.length:
 		// The body exceeds Content-Length. Do not buffer it, so that base returns the error.
-		tasks = false
+		keepLastWrite = false
 	case w.sent:
-	case tasks || w.scope.Checked():
-		room = holdChecked
+		// The reply has already started, so the limit stays 0.
+	case keepLastWrite || w.scope.Checked():
+		limit = holdChecked
 	default:
-		room = holdDefault
+		limit = holdDefault
 	}
-	if len(w.held)+len(p) > room {
+
+	if len(w.held)+len(p) > limit {
 		if err := w.release(); err != nil {
 			return 0, err
 		}
-		if !tasks {
-			// Without tasks, write through. With tasks, the latest write stays in the buffer, so that the reply cannot
-			// complete before the tasks do.
+		if !keepLastWrite {
 			return w.base.Write(p)
 		}
 	}
@@ -147,17 +153,20 @@ func (w *writer) Flush() { _ = w.FlushError() }
 func (w *writer) FlushError() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.finished {
-		w.begin(http.StatusOK, false)
-		if complete := w.head || w.bodyless() || w.written == w.length; complete && w.scope.HasTasks() {
-			return nil // A flush would complete the reply, and the caller would continue while the tasks still run.
-		}
-		if w.ignoresFlush() {
-			return nil
-		}
-		if err := w.release(); err != nil {
-			return err
-		}
+	if w.finished {
+		return http.NewResponseController(w.base).Flush()
+	}
+
+	w.begin(http.StatusOK, false)
+	bodyComplete := w.head || w.bodyless() || w.written == w.length
+	if bodyComplete && w.scope.HasTasks() {
+		return nil // A flush would complete the reply, and the caller would continue while the tasks still run.
+	}
+	if w.ignoresFlush() {
+		return nil
+	}
+	if err := w.release(); err != nil {
+		return err
 	}
 	return http.NewResponseController(w.base).Flush()
 }
@@ -166,8 +175,12 @@ func (w *writer) FlushError() error {
 // handler returns. This applies with the safeguard FinishedCalls, unless the handler declares that the reply is a
 // stream. nginx, which uses HTTP/1.0 by default, would buffer such a reply anyway.
 func (w *writer) ignoresFlush() bool {
-	declared := strings.HasPrefix(w.header.Get("Content-Type"), "text/event-stream") || w.header.Get("X-Accel-Buffering") == "no"
-	return w.unframed && !w.sent && !declared && w.scope.Has(preset.FinishedCalls)
+	if !w.unframed || w.sent {
+		return false
+	}
+	isStream := strings.HasPrefix(w.header.Get("Content-Type"), "text/event-stream") ||
+		w.header.Get("X-Accel-Buffering") == "no"
+	return !isStream && w.scope.Has(preset.FinishedCalls)
 }
 
 // release passes everything that the handler has written so far to base. If this starts the reply, the headers carry a
@@ -186,7 +199,8 @@ func (w *writer) release() error {
 // temporarily and restores them afterwards, because they may be trailers.
 func (w *writer) send(receipt string) error {
 	w.sent = true
-	live, late := w.base.Header(), http.Header{}
+	live := w.base.Header()
+	late := http.Header{}
 	for key, values := range live {
 		if !slices.Equal(values, w.header[key]) {
 			late[key] = values
@@ -231,7 +245,9 @@ func (w hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	}
 	w.in.Unwatch() // After a hijack, a closed connection does not mean that the caller has given up on the reply.
 	conn, buffers, err := http.NewResponseController(w.base).Hijack()
-	w.hijacked = w.hijacked || err == nil
+	if err == nil {
+		w.hijacked = true
+	}
 	return conn, buffers, err
 }
 

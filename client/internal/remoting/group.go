@@ -32,17 +32,22 @@ func (t *Topic) Share(ctx context.Context, s Subscription) {
 		membership := New(nil, t.client.credentials, nil, t.client.timeout)
 		membership.dial = t.client.dial
 		defer membership.Close()
+
 		running := workers[int]{}
-		defer running.set(ctx, nil, nil)
-		for ok := true; ok; ok = sleep.For(ctx, rebalanceInterval) == nil {
+		defer running.stopAll(ctx)
+		readQueue := func(ctx context.Context, queueID int) {
+			t.readShared(ctx, &reader{queue: queue{t.client, b, t.name, queueID}, Subscription: s, shared: true})
+		}
+		for {
 			members, err := queue{membership, b, t.name, 0}.join(ctx, s, id)
 			if err != nil {
 				t.warn(ctx, fmt.Errorf("join the consumer group %s (it must exist): %w", s.Group, err))
-				continue
+			} else {
+				running.set(ctx, assigned(b, members, id), readQueue)
 			}
-			running.set(ctx, assigned(b, members, id), func(ctx context.Context, n int) {
-				t.readShared(ctx, &reader{queue: queue{t.client, b, t.name, n}, Subscription: s, shared: true})
-			})
+			if sleep.For(ctx, rebalanceInterval) != nil {
+				return
+			}
 		}
 	})
 }
@@ -52,12 +57,15 @@ func (t *Topic) readShared(ctx context.Context, r *reader) {
 	if sleep.For(ctx, handover) != nil {
 		return
 	}
-	if t.read(ctx, r); r.started {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		// If the commit fails, the queue's next reader may receive the messages of the last pull again.
-		_, _ = r.call(ctx, codeCommit, fields{"consumerGroup": r.Group, "commitOffset": fmt.Sprint(r.offset)}, nil)
+	t.read(ctx, r)
+	if !r.started {
+		return
 	}
+
+	commitCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	// If the commit fails, the queue's next reader may receive the messages of the last pull again.
+	_, _ = r.call(commitCtx, codeCommit, fields{"consumerGroup": r.Group, "commitOffset": fmt.Sprint(r.offset)}, nil)
 }
 
 // assignedQueues returns the IDs of the queues on broker b that belong to the member memberID. Queues are assigned
@@ -79,11 +87,15 @@ func assigned(b Broker, members []string, id string) (queues []int) {
 // members.
 func (q queue) join(ctx context.Context, s Subscription, id string) ([]string, error) {
 	type object = map[string]any
-	heartbeat, err := json.Marshal(object{"clientID": id, "consumerDataSet": []object{{
-		"groupName": s.Group, "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
+	subscription := object{"topic": q.topic, "subString": s.Tags, "expressionType": "TAG", "subVersion": 0}
+	consumer := object{
+		"groupName":           s.Group,
+		"consumeType":         "CONSUME_PASSIVELY",
+		"messageModel":        "CLUSTERING",
 		"consumeFromWhere":    "CONSUME_FROM_TIMESTAMP",
-		"subscriptionDataSet": []object{{"topic": q.topic, "subString": s.Tags, "expressionType": "TAG", "subVersion": 0}},
-	}}})
+		"subscriptionDataSet": []object{subscription},
+	}
+	heartbeat, err := json.Marshal(object{"clientID": id, "consumerDataSet": []object{consumer}})
 	if err != nil {
 		return nil, err
 	}

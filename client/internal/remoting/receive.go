@@ -46,13 +46,16 @@ func (t *Topic) Follow(ctx context.Context, s Subscription) {
 // as brokers enter and leave the route.
 func (t *Topic) eachBroker(ctx context.Context, work func(context.Context, Broker)) {
 	running := workers[Broker]{}
-	defer running.set(ctx, nil, nil)
-	for ok := true; ok; ok = sleep.For(ctx, retryInterval) == nil {
+	defer running.stopAll(ctx)
+	for {
 		brokers, _ := t.Brokers(ctx) // The route lookup logs its own failures.
 		running.set(ctx, brokers, func(ctx context.Context, b Broker) {
 			t.log.Info("receiving from RocketMQ", "broker", b.Address, "topic", t.name)
 			work(ctx, b)
 		})
+		if sleep.For(ctx, retryInterval) != nil {
+			return
+		}
 	}
 }
 
@@ -69,14 +72,24 @@ func (w workers[K]) set(ctx context.Context, keys []K, work func(context.Context
 		}
 	}
 	for _, key := range keys {
-		if w[key] == nil {
-			ctx, cancel := context.WithCancel(ctx)
-			done := make(chan struct{})
-			w[key] = func() { cancel(); <-done }
-			go func() { defer close(done); work(ctx, key) }()
+		if w[key] != nil {
+			continue
 		}
+		workCtx, cancel := context.WithCancel(ctx)
+		done := make(chan struct{})
+		w[key] = func() {
+			cancel()
+			<-done
+		}
+		go func() {
+			defer close(done)
+			work(workCtx, key)
+		}()
 	}
 }
+
+// stopAll stops all goroutines, and waits for them to exit.
+func (w workers[K]) stopAll(ctx context.Context) { w.set(ctx, nil, nil) }
 
 // reader pulls messages from one queue, and tracks its position in that queue.
 type reader struct {
@@ -92,13 +105,25 @@ type reader struct {
 
 // read delivers the messages of r's queue until ctx ends. After an error it waits briefly and tries again.
 func (t *Topic) read(ctx context.Context, r *reader) {
-	for ok := true; ok; ok = sleep.For(ctx, retryInterval) == nil {
-		err := r.seek(ctx)
-		for err == nil && ctx.Err() == nil {
-			err = r.next(ctx)
+	for {
+		t.warn(ctx, r.readUntilError(ctx))
+		if sleep.For(ctx, retryInterval) != nil {
+			return
 		}
-		t.warn(ctx, err)
 	}
+}
+
+// readUntilError finds the reader's offset, and then delivers messages until a request fails or ctx ends.
+func (r *reader) readUntilError(ctx context.Context) error {
+	if err := r.seek(ctx); err != nil {
+		return err
+	}
+	for ctx.Err() == nil {
+		if err := r.next(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // seek sets the reader's initial offset. When it is called again after an error, it keeps the offset, unless the broker
@@ -109,11 +134,14 @@ func (r *reader) seek(ctx context.Context) error {
 		return err
 	}
 	offset, err := strconv.ParseInt(answer.ExtFields["offset"], 10, 64)
-	if err == nil && (!r.started || offset < r.offset) {
+	if err != nil {
+		return err
+	}
+	if !r.started || offset < r.offset {
 		r.started = true
 		r.offset = max(offset, 0)
 	}
-	return err
+	return nil
 }
 
 // queryOffset asks the broker for an offset. A new reader prefers the group's stored offset, and then the offset at the
@@ -122,8 +150,11 @@ func (r *reader) locate(ctx context.Context) (*Command, error) {
 	if !r.started && r.shared {
 		question := fields{"consumerGroup": r.Group, "setZeroIfNotFound": "false"}
 		answer, err := r.call(ctx, codeGroupOffset, question, nil, codeNoOffset)
-		if err != nil || answer.Code == codeSuccess {
-			return answer, err
+		if err != nil {
+			return nil, err
+		}
+		if answer.Code == codeSuccess {
+			return answer, nil
 		}
 	}
 	if !r.started && r.Rewind > 0 {
@@ -142,8 +173,9 @@ func (r *reader) next(ctx context.Context) error {
 		// Sending a first message creates the topic, if the broker allows that. The receiver has to do this, because
 		// Java clients cannot send requests to a topic that does not exist.
 		r.offset = 0
-		defer sleep.For(ctx, retryInterval)
-		return r.send(ctx, codeSend, Message{Body: []byte(Placeholder)})
+		err := r.send(ctx, codeSend, Message{Body: []byte(Placeholder)})
+		_ = sleep.For(ctx, retryInterval) // The caller notices if ctx has ended.
+		return err
 	}
 
 	next, err := strconv.ParseInt(answer.ExtFields["nextBeginOffset"], 10, 64)
@@ -196,8 +228,12 @@ func (r *reader) await(ctx context.Context) (*Command, error) {
 		case err := <-done:
 			return answer, err
 		case <-time.After(pollInterval):
-			if polled, err := pull(0); err != nil || polled.Code != codeNoMessage {
-				return polled, err
+			polled, err := pull(0)
+			if err != nil {
+				return nil, err
+			}
+			if polled.Code != codeNoMessage {
+				return polled, nil
 			}
 		}
 	}

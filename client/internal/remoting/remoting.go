@@ -118,8 +118,10 @@ func Open(nameServers []string, caFile string, log *slog.Logger) (*Client, error
 // CheckAddresses returns an error unless each address is host:port.
 func CheckAddresses(addresses ...string) error {
 	for _, address := range addresses {
-		host, port, _ := net.SplitHostPort(address) // An error leaves host and port empty, which the next line rejects.
-		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || host == "" {
+		host, port, _ := net.SplitHostPort(address) // An error leaves host and port empty, which is rejected below.
+		number, err := strconv.ParseUint(port, 10, 16)
+		validPort := err == nil && number != 0
+		if host == "" || !validPort {
 			return fmt.Errorf("write the address %q as host:port", address)
 		}
 	}
@@ -182,7 +184,7 @@ func (b *Client) route(ctx context.Context, server, topic string) (map[string]Br
 	if err != nil {
 		return nil, err
 	}
-	if answer.Code != 0 {
+	if answer.Code != codeSuccess {
 		return nil, fmt.Errorf("it answers %d: %s", answer.Code, answer.Remark)
 	}
 
@@ -242,21 +244,30 @@ func (b *Client) Call(ctx context.Context, address string, code int, fields map[
 	if err != nil {
 		return nil, err
 	}
+
+	// When ctx ends, a deadline in the past interrupts the request.
 	deadline, _ := ctx.Deadline()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
-	err = conn.SetDeadline(deadline)
-	var answer *Command
-	if err == nil {
-		answer, err = exchange(conn, &Command{Code: code, Language: "GO", Version: 317, Opaque: 1, ExtFields: b.signed(fields, body), Body: body})
-	}
+	answer, err := b.callOnConn(conn, deadline, code, fields, body)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		b.dropIdle(address) // The server may have restarted. Each of its idle connections would then fail one more request.
 	}
-	if !stop() || err != nil {
+	interrupted := !stop()
+	if interrupted || err != nil {
+		// In both cases, the connection cannot be reused.
 		return answer, errors.Join(err, context.Cause(ctx), conn.Close())
 	}
 	b.keep(address, conn)
 	return answer, nil
+}
+
+// callOnConn sends a signed request on conn, and reads the response before the deadline.
+func (c *Client) callOnConn(conn net.Conn, deadline time.Time, code int, fields map[string]string, body []byte) (*Command, error) {
+	if err := conn.SetDeadline(deadline); err != nil {
+		return nil, err
+	}
+	request := &Command{Code: code, Language: "GO", Version: 317, Opaque: 1, ExtFields: c.signed(fields, body), Body: body}
+	return exchange(conn, request)
 }
 
 // connect takes an idle connection to address from the pool, or dials a new one.
@@ -351,7 +362,8 @@ func exchange(conn net.Conn, request *Command) (*Command, error) {
 		if err := json.NewDecoder(bytes.NewReader(rest[:size])).Decode(answer); err != nil {
 			return nil, fmt.Errorf("the answer of %s: %w", conn.RemoteAddr(), err)
 		}
-		if answer.Flag&1 == 1 && answer.Opaque == request.Opaque {
+		isResponse := answer.Flag&1 == 1
+		if isResponse && answer.Opaque == request.Opaque { // Opaque is the request's ID.
 			return answer, nil
 		}
 	}

@@ -222,26 +222,30 @@ type fields = map[string]string
 func (q queue) send(ctx context.Context, code int, m Message) error {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
-	_, err := q.call(ctx, code, fields{
+	header := fields{
 		"producerGroup": q.topic, "defaultTopic": templateTopic, "defaultTopicQueueNums": strconv.Itoa(defaultQueues),
 		"sysFlag": "0", "flag": "0", "bornTimestamp": fmt.Sprint(time.Now().UnixMilli()), "properties": m.Properties,
-	}, m.Body, codeFlushTimeout, codeNoReplica, codeSlowReplica) // These codes still mean that the master has stored the message.
+	}
+	// With these three response codes, the master has still stored the message.
+	_, err := q.call(ctx, code, header, m.Body, codeFlushTimeout, codeNoReplica, codeSlowReplica)
 	return err
 }
 
 // call sends a request about the queue to its broker. It returns an error unless the response code is codeSuccess or
 // one of accepted.
 func (q queue) call(ctx context.Context, code int, f fields, body []byte, accepted ...int) (*Command, error) {
-	f["topic"], f["queueId"] = q.topic, strconv.Itoa(q.id)
+	f["topic"] = q.topic
+	f["queueId"] = strconv.Itoa(q.id)
 	if q.broker.name != "" {
 		f["bname"] = q.broker.name
 	}
 	answer, err := q.client.Call(ctx, q.broker.Address, code, f, body...)
-	if err == nil && answer.Code != codeSuccess && !slices.Contains(accepted, answer.Code) {
-		err = fmt.Errorf("it answers %d: %s", answer.Code, answer.Remark)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("broker %s: %w", q.broker.Address, err)
+	}
+	if answer.Code != codeSuccess && !slices.Contains(accepted, answer.Code) {
+		refusal := fmt.Errorf("it answers %d: %s", answer.Code, answer.Remark)
+		return nil, fmt.Errorf("broker %s: %w", q.broker.Address, refusal)
 	}
 	return answer, nil
 }

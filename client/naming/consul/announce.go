@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/client/naming"
@@ -68,11 +69,23 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 
 // register registers the node with the agent, and waits until clients can find it in the catalog.
 func (l *registration) register(ctx context.Context) error {
+	check := map[string]string{
+		"TTL":                            l.registry.cfg.CheckTTL.String(),
+		"Status":                         "passing",
+		"DeregisterCriticalServiceAfter": forgetAfter,
+	}
 	_, err := l.registry.call(ctx, webapi.Question{
-		Method: http.MethodPut, Path: "/v1/agent/service/register", Query: url.Values{"replace-existing-checks": {"true"}},
+		Method: http.MethodPut,
+		Path:   "/v1/agent/service/register",
+		Query:  url.Values{"replace-existing-checks": {"true"}},
 		Body: map[string]any{
-			"ID": l.node.ID, "Name": l.registry.cfg.Cluster, "Tags": []string{tag}, "Address": l.node.Address, "Port": l.node.Port, "Meta": l.node.Meta,
-			"Check": map[string]string{"TTL": l.registry.cfg.CheckTTL.String(), "Status": "passing", "DeregisterCriticalServiceAfter": forgetAfter},
+			"ID":      l.node.ID,
+			"Name":    l.registry.cfg.Cluster,
+			"Tags":    []string{tag},
+			"Address": l.node.Address,
+			"Port":    l.node.Port,
+			"Meta":    l.node.Meta,
+			"Check":   check,
 		},
 	}, nil)
 	// A failed request may still have taken effect, unless its error proves otherwise.
@@ -90,19 +103,19 @@ func (l *registration) register(ctx context.Context) error {
 func (l *registration) await(ctx context.Context, found bool) error {
 	ctx, cancel := context.WithTimeout(ctx, catalogWait)
 	defer cancel()
-	for before := (state{}); ; {
-		nodes, now, err := l.registry.nodes(ctx, before)
+	isOwnEntry := func(n service) bool {
+		return n.ID == l.node.ID && n.Meta[processKey] == l.node.Meta[processKey]
+	}
+	var previous state
+	for {
+		nodes, current, err := l.registry.nodes(ctx, previous)
 		if err != nil {
 			return fmt.Errorf("the agent knows it, but Consul's catalog: %w", err)
 		}
-		is := false
-		for _, n := range nodes {
-			is = is || n.ID == l.node.ID && n.Meta[processKey] == l.node.Meta[processKey]
-		}
-		if is == found {
+		if slices.ContainsFunc(nodes, isOwnEntry) == found {
 			return nil
 		}
-		before = now
+		previous = current
 	}
 }
 
@@ -137,18 +150,26 @@ func (l *registration) deregister(ctx context.Context) error {
 	if !l.entered {
 		return nil
 	}
-	process, err := l.owner(ctx)
-	if errors.Is(err, errLost) || err == nil && process != l.node.Meta[processKey] {
-		return nil
-	}
-	if err == nil {
-		err = l.put(ctx, "/v1/agent/service/deregister/"+l.node.ID, nil)
-	}
-	if err == nil {
-		err = l.await(ctx, false)
-	}
-	if err != nil {
+	if err := l.removeOwnEntry(ctx); err != nil {
 		return l.registry.wrap("take "+l.node.ID+" off the list; its entry ends by itself", err)
 	}
 	return nil
+}
+
+// removeOwnEntry does the work of deregister, and returns errors without wrapping them.
+func (l *registration) removeOwnEntry(ctx context.Context) error {
+	process, err := l.owner(ctx)
+	if errors.Is(err, errLost) {
+		return nil // The entry is already gone.
+	}
+	if err != nil {
+		return err
+	}
+	if process != l.node.Meta[processKey] {
+		return nil // Another process has taken over the entry.
+	}
+	if err := l.put(ctx, "/v1/agent/service/deregister/"+l.node.ID, nil); err != nil {
+		return err
+	}
+	return l.await(ctx, false)
 }

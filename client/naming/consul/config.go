@@ -51,7 +51,8 @@ func FromFile(path, group string) (Config, error) {
 // agent.
 func (cfg Config) withDefaults() (Config, *webapi.Server, error) {
 	cfg.Cluster = cmp.Or(cfg.Cluster, "default")
-	if strings.ContainsFunc(cfg.Cluster, func(r rune) bool { return r <= ' ' || r == 0x7f || r == '/' }) || cfg.Cluster == "." || cfg.Cluster == ".." {
+	isForbidden := func(r rune) bool { return r <= ' ' || r == 0x7f || r == '/' }
+	if strings.ContainsFunc(cfg.Cluster, isForbidden) || cfg.Cluster == "." || cfg.Cluster == ".." {
 		return cfg, nil, fmt.Errorf("consul: cluster %q: want a name without blanks, slashes and control characters", cfg.Cluster)
 	}
 	cfg.CheckTTL = cmp.Or(cfg.CheckTTL, DefaultCheckTTL)

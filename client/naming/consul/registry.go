@@ -91,25 +91,28 @@ func (r *Registry) read(ctx context.Context, path string, query url.Values, sinc
 	}
 	header, err := r.call(ctx, q, answer)
 	index, _ := strconv.ParseUint(header.Get("X-Consul-Index"), 10, 64)
+	filtered := header.Get("X-Consul-Results-Filtered-By-ACLs") == "true"
 	// Consul does not inform anonymous callers that a result was filtered, so check its default policy instead.
-	hidden := header.Get("X-Consul-Results-Filtered-By-ACLs") == "true" || r.cfg.Token == "" && header.Get("X-Consul-Default-ACL-Policy") == "deny"
-	return state{max(index, 1), hidden}, err
+	anonymousDenied := r.cfg.Token == "" && header.Get("X-Consul-Default-ACL-Policy") == "deny"
+	// The index must be at least 1, so that the next query blocks.
+	return state{index: max(index, 1), hidden: filtered || anonymousDenied}, err
 }
 
 // follow repeats a blocking query until ctx ends. It calls changed at the start, after each change of the result, and
 // after each outage.
 func follow(ctx context.Context, changed func(), ask func(ctx context.Context, since state) (state, error)) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		for before := (state{}); ; {
-			now, err := ask(ctx, before)
+		var previous state
+		for {
+			current, err := ask(ctx, previous)
 			if err != nil {
 				break // The caller sees the error when it reads the data itself.
 			}
 			attempt = 0
-			if now.index != before.index {
+			if current.index != previous.index {
 				changed() // The first response also counts as a change, to cover changes made before the watch began.
 			}
-			before = now
+			previous = current
 		}
 		naming.Pause(ctx, attempt)
 	}

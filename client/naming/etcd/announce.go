@@ -93,12 +93,12 @@ func (l *registration) restore(ctx context.Context, client *clientv3.Client) err
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	missing := clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)
-	answer, err := client.Txn(ctx).If(missing).
-		Then(clientv3.OpPut(l.key, l.value, clientv3.WithLease(l.lease))).Else(clientv3.OpGet(l.key)).Commit()
+	putKey := clientv3.OpPut(l.key, l.value, clientv3.WithLease(l.lease))
+	answer, err := client.Txn(ctx).If(missing).Then(putKey).Else(clientv3.OpGet(l.key)).Commit()
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return errLost
 	}
-	if err == nil && !answer.Succeeded {
+	if err == nil && !answer.Succeeded { // The key exists, but it may belong to another process.
 		l.warnDuplicate(answer)
 	}
 	return nil

@@ -95,7 +95,8 @@ func (cfg Config) withDefaults() (Config, error) {
 func (cfg Config) checkEndpoint(endpoint string) error {
 	scheme, rest, found := strings.Cut(endpoint, "://")
 	if !found {
-		scheme, rest = "", endpoint
+		scheme = ""
+		rest = endpoint
 	}
 	switch {
 	case strings.Contains(rest, "@"):

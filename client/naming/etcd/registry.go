@@ -136,12 +136,13 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 		},
 		Logger: zap.NewNop(), // Errors are returned instead of logged.
 	})
-	if !detach() && err == nil {
-		_ = client.Close() // ctx ended just now, and has cancelled the client's context.
-		err = ctx.Err()
-	}
+	detached := detach()
 	if err != nil {
 		return nil, r.wrap("connect", err)
+	}
+	if !detached {
+		_ = client.Close() // ctx ended just now, and has cancelled the client's context.
+		return nil, r.wrap("connect", ctx.Err())
 	}
 	r.client = client
 	return client, nil
@@ -208,12 +209,20 @@ func (r *Registry) addresses(entries map[string]string) (addresses []string, odd
 	odd = make(map[string]string)
 	for key, value := range entries {
 		address, err := naming.FromSeata(value)
-		named, _ := naming.FromSeata(strings.TrimPrefix(key, r.prefix))
-		switch {
-		case err != nil || named != address && !strings.HasSuffix(key, "-"+strings.TrimSpace(value)):
+		if err != nil {
 			odd[key] = value
-		case named == address && !slices.Contains(addresses, address):
-			addresses = append(addresses, address)
+			continue
+		}
+		addressInKey, _ := naming.FromSeata(strings.TrimPrefix(key, r.prefix))
+		switch {
+		case addressInKey == address:
+			if !slices.Contains(addresses, address) {
+				addresses = append(addresses, address)
+			}
+		case strings.HasSuffix(key, "-"+strings.TrimSpace(value)):
+			// This is a valid entry of another cluster.
+		default:
+			odd[key] = value
 		}
 	}
 	slices.Sort(addresses)

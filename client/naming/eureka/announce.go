@@ -61,15 +61,23 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 func (l *registration) register(ctx context.Context) error {
 	r := l.registry
 	seconds := int(r.cfg.LeaseTTL / time.Second)
-	err := r.call(ctx, http.MethodPost, "", map[string]any{"instance": map[string]any{
-		"instanceId": l.id(), "app": r.app, "hostName": l.host, "ipAddr": l.host, "vipAddress": r.cfg.Cluster,
+	instanceInfo := map[string]any{
+		"instanceId":     l.id(),
+		"app":            r.app,
+		"hostName":       l.host,
+		"ipAddr":         l.host,
+		"vipAddress":     r.cfg.Cluster,
 		"status":         "UP",
 		"port":           map[string]any{"$": l.port, "@enabled": "true"},
 		"dataCenterInfo": map[string]string{"@class": "com.netflix.appinfo.MyDataCenterInfo", "name": "MyOwn"},
 		"leaseInfo":      map[string]int{"durationInSecs": seconds, "renewalIntervalInSecs": seconds / 3},
 		"metadata":       map[string]string{"weight": "1", processKey: l.process},
-	}}, nil)
-	l.entered = l.entered || !webapi.Undone(err)
+	}
+	err := r.call(ctx, http.MethodPost, "", map[string]any{"instance": instanceInfo}, nil)
+	// A failed request may still have taken effect, unless its error proves otherwise.
+	if !webapi.Undone(err) {
+		l.entered = true
+	}
 	return err
 }
 
@@ -77,8 +85,10 @@ func (l *registration) register(ctx context.Context) error {
 // not serve this request from its response cache.
 func (l *registration) owned(ctx context.Context) (bool, error) {
 	var found struct{ Instance instance }
-	err := l.registry.call(ctx, http.MethodGet, "/"+l.id(), nil, &found)
-	return err == nil && found.Instance.Metadata[processKey] == l.process, err
+	if err := l.registry.call(ctx, http.MethodGet, "/"+l.id(), nil, &found); err != nil {
+		return false, err
+	}
+	return found.Instance.Metadata[processKey] == l.process, nil
 }
 
 // renew renews the lease. It warns once if another process has taken over the entry.

@@ -85,7 +85,9 @@ type peer struct {
 // password.
 func (cfg Config) peer(serviceURL string) (peer, error) {
 	u, err := url.Parse(serviceURL)
-	if err != nil || u.Host == "" || u.RawQuery+u.Fragment != "" || strings.Contains(u.Path, "@") {
+	// A password that is not percent-encoded can end up in the path, the query or the fragment.
+	wellFormed := err == nil && u.Host != "" && u.RawQuery == "" && u.Fragment == "" && !strings.Contains(u.Path, "@")
+	if !wellFormed {
 		return peer{}, errors.New("want the form http://host:8761/eureka, with a password percent-encoded")
 	}
 	server, err := webapi.New(webapi.WithPort(u.Scheme+"://"+u.Host), cfg.TLS)
@@ -94,7 +96,8 @@ func (cfg Config) peer(serviceURL string) (peer, error) {
 	}
 
 	header := http.Header{"Accept": {"application/json"}}
-	user, password := cfg.Username, cfg.Password
+	user := cfg.Username
+	password := cfg.Password
 	if u.User != nil {
 		user = u.User.Username()
 		password, _ = u.User.Password()

@@ -45,7 +45,8 @@ func (c *Centre) Watch(ctx context.Context, changed func()) {
 	defer tick.Stop()
 	told, _ := os.Stat(c.path)
 	changed() // Cover changes that were made before the watch began.
-	for before := told; ; {
+	before := told
+	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -32,7 +32,8 @@ func parseConf(text string) (map[string]string, error) {
 	if err := p.block("", 0, braced); err != nil {
 		return nil, err
 	}
-	if p.space(); p.at < len(p.text) {
+	p.space()
+	if p.at < len(p.text) {
 		return nil, p.syntaxError("text after the last brace")
 	}
 	return p.values, nil
@@ -77,7 +78,8 @@ func (p *confParser) setting(prefix string, depth int) error {
 
 	p.blank()
 	assigned := p.take('=') || p.take(':')
-	if p.space(); p.take('{') {
+	p.space()
+	if p.take('{') {
 		return p.block(key, depth+1, true)
 	}
 	if !assigned {
@@ -160,7 +162,8 @@ func (p *confParser) quoted() (string, error) {
 		return part, nil
 	}
 	var part strings.Builder
-	for p.at++; p.at < len(p.text); p.at++ {
+	p.at++ // Skip the opening quote.
+	for ; p.at < len(p.text); p.at++ {
 		switch c := p.text[p.at]; c {
 		case '"':
 			p.at++

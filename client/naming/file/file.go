@@ -100,12 +100,10 @@ func CentreSettings(path, kind string) (get func(key string) string, err error) 
 // addresses lists the possible keys, and at least one of them must be set.
 func CentreSettingsAt(path, kind string, addresses ...string) (get func(key string) string, err error) {
 	s, err := readSection(path, "config", kind, addresses...)
-	return func(key string) string {
-		if err != nil {
-			return ""
-		}
-		return s.Get("config." + kind + "." + key)
-	}, err
+	if err != nil {
+		return func(string) string { return "" }, err
+	}
+	return func(key string) string { return s.Get("config." + kind + "." + key) }, nil
 }
 
 // readSection reads a file and validates its section "registry" or "config". The section's type must be kind, and at
@@ -192,7 +190,9 @@ func Of(place string, values map[string]string) *Settings {
 
 // serves reports whether any key starts with "service.", the prefix of the settings for transaction service groups.
 func (s *Settings) serves() bool {
-	return slices.ContainsFunc(sortedKeys(s.values), func(key string) bool { return strings.HasPrefix(normalizeKey(key, ""), "service.") })
+	return slices.ContainsFunc(sortedKeys(s.values), func(key string) bool {
+		return strings.HasPrefix(normalizeKey(key, ""), "service.")
+	})
 }
 
 // Get returns the value of key, or "" if it is not set. Spell key as Seata does, for example
@@ -295,13 +295,13 @@ func (s *Settings) check(key, value string) error {
 	if !utf8.ValidString(value) {
 		return fmt.Errorf("%w %s: %s is %q, which is not UTF-8: save the file as UTF-8", ErrConfig, s.path, key, value)
 	}
-	if strings.Contains(value, "${") && s.local {
+	if !strings.Contains(value, "${") {
+		return nil
+	}
+	if s.local {
 		return fmt.Errorf("%w %s: %s is %q: a placeholder has no value; %s", ErrConfig, s.path, key, value, placeholderRemedy)
 	}
-	if strings.Contains(value, "${") {
-		return fmt.Errorf("%w %s: %s is %q: placeholders are not replaced here; write the value itself", ErrConfig, s.path, key, value)
-	}
-	return nil
+	return fmt.Errorf("%w %s: %s is %q: placeholders are not replaced here; write the value itself", ErrConfig, s.path, key, value)
 }
 
 // normalizeKey returns the canonical form of key: in lower case, and without the prefix "seata.", hyphens and
@@ -317,10 +317,15 @@ func normalizeKey(key, name string) string {
 
 // parseFile parses one file, in the format given by its extension. It returns the values by dotted key.
 func parseFile(path string) (map[string]string, error) {
-	parse := map[string]func(string) (map[string]string, error){
-		".conf": parseConf, ".properties": parseProperties, ".yml": parseYAML, ".yaml": parseYAML,
-	}[strings.ToLower(filepath.Ext(path))]
-	if parse == nil {
+	var parse func(string) (map[string]string, error)
+	switch strings.ToLower(filepath.Ext(path)) {
+	case ".conf":
+		parse = parseConf
+	case ".properties":
+		parse = parseProperties
+	case ".yml", ".yaml":
+		parse = parseYAML
+	default:
 		return nil, fmt.Errorf("%w %s: its name must end in .conf, .properties, .yml or .yaml, which tells its form", ErrConfig, path)
 	}
 
@@ -354,14 +359,14 @@ func readFile(path string) ([]byte, error) {
 // parseText decodes the text of the named file or document, and passes it to parse.
 func parseText(name string, text []byte, parse func(string) (map[string]string, error)) (map[string]string, error) {
 	decoded, err := textfile.Decode(text)
-	if err != nil && isYAML(name) {
+	if err == nil {
+		return parse(string(decoded))
+	}
+	if isYAML(name) {
 		return nil, err
 	}
-	if err == nil {
-		// If decoding fails, the text is in a legacy code page and is parsed as it is. That is harmless in comments,
-		// and Settings.check rejects such text in a value.
-		text = decoded
-	}
+	// The text is in a legacy code page, so parse it as it is. That is harmless in comments, and Settings.checkValue
+	// rejects such text in a value.
 	return parse(string(text))
 }
 

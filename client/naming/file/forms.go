@@ -26,7 +26,7 @@ func parseProperties(text string) (map[string]string, error) {
 			i++
 			line = line[:len(line)-1] + strings.TrimLeft(lines[i], " \t\f")
 		}
-		if line == "" || line[0] == '#' || line[0] == '!' {
+		if isBlankOrComment(line) {
 			continue
 		}
 		key, value, err := property(line)
@@ -38,13 +38,19 @@ func parseProperties(text string) (map[string]string, error) {
 	return values, nil
 }
 
+// isBlankOrComment reports whether a line has no setting. Its leading white space must already be trimmed.
+func isBlankOrComment(line string) bool {
+	return line == "" || line[0] == '#' || line[0] == '!'
+}
+
 // continued reports whether a line continues on the next line, because it ends in an odd number of backslashes. A
 // comment line never continues.
 func continued(line string) bool {
-	if line == "" || line[0] == '#' || line[0] == '!' {
+	if isBlankOrComment(line) {
 		return false
 	}
-	return (len(line)-len(strings.TrimRight(line, `\`)))%2 == 1
+	trailingBackslashes := len(line) - len(strings.TrimRight(line, `\`))
+	return trailingBackslashes%2 == 1
 }
 
 // property splits a line into key and value at the first unescaped =, : or white space.
@@ -62,10 +68,12 @@ func property(line string) (key, value string, err error) {
 	if rest != "" && (rest[0] == '=' || rest[0] == ':') {
 		rest = strings.TrimLeft(rest[1:], " \t\f")
 	}
+
 	key, err = unescape(line[:end])
-	if err == nil {
-		value, err = unescape(strings.TrimRight(rest, " \t\f"))
+	if err != nil {
+		return "", "", err
 	}
+	value, err = unescape(strings.TrimRight(rest, " \t\f"))
 	return key, value, err
 }
 

@@ -49,8 +49,10 @@ func (e *expander) lookup(placeholder string) (string, bool) {
 	}
 	inFile, defined := e.settings.values[name]
 	if !hocon || !defined {
+		// For the name "tc.node-list", also try TC_NODELIST and TC_NODE_LIST.
 		upper := strings.ToUpper(strings.ReplaceAll(name, ".", "_"))
-		for _, variable := range []string{name, strings.ReplaceAll(upper, "-", ""), strings.ReplaceAll(upper, "-", "_")} {
+		variables := []string{name, strings.ReplaceAll(upper, "-", ""), strings.ReplaceAll(upper, "-", "_")}
+		for _, variable := range variables {
 			if value, set := os.LookupEnv(variable); set {
 				return value, true
 			}
@@ -85,14 +87,15 @@ func closingBrace(text string) int {
 // expanded returns value with its placeholders replaced. If a placeholder has no value, it returns value unchanged and
 // false. Settings that do not come from a file are never expanded.
 func (s *Settings) expanded(value string) (string, bool) {
-	if s.local {
-		text, ok := (&expander{settings: s}).expand(value)
-		if !ok {
-			return value, false
-		}
-		return text, true
+	if !s.local {
+		return value, true
 	}
-	return value, true
+	e := &expander{settings: s}
+	text, ok := e.expand(value)
+	if !ok {
+		return value, false
+	}
+	return text, true
 }
 
 const placeholderRemedy = "set that environment variable, or write the value itself"

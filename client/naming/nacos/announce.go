@@ -31,10 +31,11 @@ func (r *Registry) announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return fmt.Errorf("registry in Nacos: the node's own address: %w", err)
 	}
-	l := &registration{registry: r, node: instance{
+	node := instance{
 		IP: host, Port: port, Weight: 1, Healthy: true, Enabled: true, Ephemeral: true, Cluster: r.cfg.Cluster,
 		Metadata: map[string]string{processKey: rand.Text()},
-	}}
+	}
+	l := &registration{registry: r, node: node}
 	naming.Keep(ctx, state, l.keepAlive)
 	if l.entered {
 		return r.wrap("take "+l.node.String()+" off the list; its entry ends by itself", l.lastError)
@@ -62,11 +63,8 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 		return l.registry.wrap("list "+l.node.String(), err)
 	}
 	defer c.close()
-	err = l.registerAndWait(ctx, c)
-	if err == nil {
-		listed()
-		err = l.watch(ctx, c)
-	}
+
+	err = l.registerAndWatch(ctx, c, listed)
 	if ctx.Err() != nil {
 		l.lastError = l.deregister(ctx, c)
 		l.entered = l.lastError != nil
@@ -74,6 +72,15 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	}
 	l.lastError = err
 	return l.registry.wrap("keep "+l.node.String()+" on the list", err)
+}
+
+// registerAndWatch registers the node, calls listed, and watches the node's entry until an error occurs or ctx ends.
+func (l *registration) registerAndWatch(ctx context.Context, c *connection, listed func()) error {
+	if err := l.registerAndWait(ctx, c); err != nil {
+		return err
+	}
+	listed()
+	return l.watch(ctx, c)
 }
 
 // registerAndWait registers the node and waits until it appears in the list of instances, which Nacos refreshes twice a
@@ -111,7 +118,8 @@ var errUnchanged = errors.New("the list does not change")
 // await polls the list of instances until wanted returns true for the result of owners. It returns errUnchanged after
 // naming.RequestWait.
 func (l *registration) await(ctx context.Context, c *connection, wanted func(mine, other bool) bool) error {
-	for late := time.Now().Add(naming.RequestWait); ; {
+	late := time.Now().Add(naming.RequestWait)
+	for {
 		mine, other, err := l.owners(ctx, c)
 		switch {
 		case err != nil:
@@ -133,7 +141,9 @@ func (l *registration) owners(ctx context.Context, c *connection) (mine, other b
 	nodes, err := l.registry.nodes(ctx, c)
 	own, _ := naming.FromSeata(l.node.String())
 	for _, node := range nodes {
-		if address, err := naming.FromSeata(node.String()); err != nil || address != own {
+		address, parseErr := naming.FromSeata(node.String())
+		hasOwnAddress := parseErr == nil && address == own
+		if !hasOwnAddress {
 			continue
 		}
 		if node.Metadata[processKey] == l.node.Metadata[processKey] {
@@ -143,7 +153,9 @@ func (l *registration) owners(ctx context.Context, c *connection) (mine, other b
 		}
 	}
 	l.present = mine || other
-	l.alone = l.alone || mine && !other
+	if mine && !other {
+		l.alone = true
+	}
 	return mine, other, err
 }
 
@@ -152,7 +164,8 @@ func (l *registration) owners(ctx context.Context, c *connection) (mine, other b
 func (l *registration) watch(ctx context.Context, c *connection) error {
 	ping := time.NewTicker(pingAfter)
 	defer ping.Stop()
-	for next := c.next(); ; {
+	next := c.next()
+	for {
 		select {
 		case <-next:
 			next = c.next()

@@ -45,10 +45,15 @@ func (r *Registry) Centre(document string) *Centre {
 // formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "nacos")
-	return Config{
-		Servers: Servers(get("serverAddr")), Namespace: get("namespace"), Group: get("group"),
-		Username: get("username"), Password: get("password"), ContextPath: get("contextPath"),
-	}, get("dataId"), err
+	cfg = Config{
+		Servers:     Servers(get("serverAddr")),
+		Namespace:   get("namespace"),
+		Group:       get("group"),
+		Username:    get("username"),
+		Password:    get("password"),
+		ContextPath: get("contextPath"),
+	}
+	return cfg, get("dataId"), err
 }
 
 // documents implements centre.Searched on Nacos's configuration service, which stores each document under a data ID.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"strconv"
 	"strings"
@@ -77,15 +78,18 @@ func Servers(list string) (servers []string) {
 
 // withDefaults validates cfg and returns a copy with the defaults filled in, together with the parsed servers.
 func (cfg Config) withDefaults() (Config, []server, error) {
-	for name, setting := range map[string]struct {
-		value   *string
-		instead string
+	nameSettings := map[string]struct {
+		value        *string
+		defaultValue string
 	}{
-		"namespace": {&cfg.Namespace, "public"}, "group": {&cfg.Group, "DEFAULT_GROUP"},
-		"application": {&cfg.Application, "seata-server"}, "cluster": {&cfg.Cluster, "default"},
-	} {
+		"namespace":   {&cfg.Namespace, "public"},
+		"group":       {&cfg.Group, "DEFAULT_GROUP"},
+		"application": {&cfg.Application, "seata-server"},
+		"cluster":     {&cfg.Cluster, "default"},
+	}
+	for name, setting := range nameSettings {
 		if *setting.value == "" {
-			*setting.value = setting.instead
+			*setting.value = setting.defaultValue
 		}
 		if strings.ContainsFunc(*setting.value, invalidInName) {
 			return cfg, nil, fmt.Errorf("nacos: %s %q: want letters, digits and -_.: alone", name, *setting.value)
@@ -119,7 +123,9 @@ func (cfg Config) withDefaults() (Config, []server, error) {
 
 // invalidInName reports whether Nacos refuses a character in names.
 func invalidInName(r rune) bool {
-	return (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && !strings.ContainsRune("-_.:", r)
+	isDigit := '0' <= r && r <= '9'
+	isLetter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z'
+	return !isDigit && !isLetter && !strings.ContainsRune("-_.:", r)
 }
 
 // server holds the addresses of one member of the Nacos cluster.
@@ -134,7 +140,8 @@ type server struct {
 func (cfg Config) server(text string) (server, error) {
 	scheme, address, found := strings.Cut(text, "://")
 	if !found {
-		scheme, address = "http", text
+		scheme = "http"
+		address = text
 		if cfg.TLS != nil {
 			scheme = "https"
 		}
@@ -154,7 +161,7 @@ func (cfg Config) server(text string) (server, error) {
 		return server{}, err
 	}
 	port, err := strconv.Atoi(number)
-	if err != nil || port+rpcOffset > 65535 {
+	if err != nil || port+rpcOffset > math.MaxUint16 {
 		return server{}, fmt.Errorf("%q: the gRPC port is higher by %d, which would be none", text, rpcOffset)
 	}
 

@@ -64,20 +64,14 @@ func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *lo
 	if s.tls != nil {
 		secure = credentials.NewTLS(s.tls)
 	}
+
 	var err error
-	c.client, err = grpc.NewClient("passthrough:///"+s.rpc, grpc.WithTransportCredentials(secure),
-		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{})), grpc.WithDisableServiceConfig(),
+	c.client, err = grpc.NewClient("passthrough:///"+s.rpc,
+		grpc.WithTransportCredentials(secure),
+		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{})),
+		grpc.WithDisableServiceConfig(),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: naming.RequestWait}),
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-			if err == nil {
-				host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-				c.mu.Lock()
-				defer c.mu.Unlock()
-				c.from = host
-			}
-			return conn, err
-		}))
+		grpc.WithContextDialer(c.dialTCP))
 	if err != nil {
 		end()
 		return nil, err
@@ -89,6 +83,19 @@ func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *lo
 	go c.receive()
 	go c.ping()
 	return c, nil
+}
+
+// dialTCP opens a TCP connection for gRPC, and records its local IP address.
+func (c *connection) dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.from = host
+	return conn, nil
 }
 
 // ping sends periodic health checks, as Nacos's own clients do. They end the connection if Nacos stops responding. They
@@ -114,13 +121,15 @@ func (c *connection) handshake(ctx, lifetime context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	a, err := c.roundTrip(ctx, "ServerCheckRequest", struct{}{}, "")
-	if err == nil {
-		err = a.refusal()
-	}
 	if err != nil {
 		return err
 	}
-	c.stream, err = c.client.NewStream(lifetime, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/BiRequestStream/requestBiStream")
+	if err := a.refusal(); err != nil {
+		return err
+	}
+
+	streamDesc := &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
+	c.stream, err = c.client.NewStream(lifetime, streamDesc, "/BiRequestStream/requestBiStream")
 	if err != nil {
 		return unwrapStatus(err)
 	}
@@ -155,14 +164,8 @@ func (c *connection) receive() {
 		if c.stream.RecvMsg(&p) != nil {
 			return
 		}
-		var question struct {
-			RequestID string `json:"requestId"`
-		}
-		// Nacos repeats each of its requests until it gets a response. Only SetupAckRequest needs none.
-		if json.Unmarshal(p.body, &question) == nil && p.kind != "SetupAckRequest" {
-			if c.send(strings.TrimSuffix(p.kind, "Request")+"Response", map[string]any{"resultCode": success, "requestId": question.RequestID}) != nil {
-				return
-			}
+		if c.acknowledge(&p) != nil {
+			return
 		}
 		switch p.kind {
 		case "NotifySubscriberRequest", "ConfigChangeNotifyRequest":
@@ -174,6 +177,20 @@ func (c *connection) receive() {
 			return
 		}
 	}
+}
+
+// acknowledge responds to a request that Nacos has pushed. Nacos repeats each of its requests until it gets a response.
+// Only SetupAckRequest needs none.
+func (c *connection) acknowledge(p *payload) error {
+	var request struct {
+		RequestID string `json:"requestId"`
+	}
+	readable := json.Unmarshal(p.body, &request) == nil
+	if !readable || p.kind == "SetupAckRequest" {
+		return nil
+	}
+	responseKind := strings.TrimSuffix(p.kind, "Request") + "Response"
+	return c.send(responseKind, map[string]any{"resultCode": success, "requestId": request.RequestID})
 }
 
 // next returns a channel that is closed at the next change notification from Nacos.

@@ -23,7 +23,8 @@ func (r *Registry) announceInGroups(ctx context.Context, address string, state f
 				mu.Lock()
 				defer mu.Unlock()
 				states[i] = err
-				if err != nil || errors.Join(states...) == nil {
+				registeredInAll := errors.Join(states...) == nil
+				if err != nil || registeredInAll {
 					state(err)
 				}
 			})

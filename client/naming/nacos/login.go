@@ -60,11 +60,8 @@ func (l *login) token(ctx context.Context, s server) (string, error) {
 	if l.current != "" && time.Now().Before(l.until) {
 		return l.current, nil
 	}
-	code, text, err := l.post(ctx, s.login+"/v3/auth/user/login")
-	if err == nil && (code == http.StatusNotFound || code == http.StatusNotImplemented) {
-		// Fall back to the login API of Nacos 2.x.
-		code, text, err = l.post(ctx, s.login+"/v1/auth/users/login")
-	}
+
+	code, text, err := l.postLogin(ctx, s)
 	if err != nil {
 		return "", fmt.Errorf("log in: %w", err)
 	}
@@ -72,7 +69,8 @@ func (l *login) token(ctx context.Context, s server) (string, error) {
 		AccessToken string `json:"accessToken"`
 		TokenTTL    int64  `json:"tokenTtl"` // in seconds
 	}
-	if code != http.StatusOK || json.Unmarshal(text, &given) != nil || given.AccessToken == "" {
+	loggedIn := code == http.StatusOK && json.Unmarshal(text, &given) == nil && given.AccessToken != ""
+	if !loggedIn {
 		return "", fmt.Errorf("the user %q cannot log in: HTTP status %d: %.200q", l.username, code, text)
 	}
 
@@ -107,6 +105,20 @@ func (l *login) forget(token string) {
 	}
 }
 
+// postLogin sends the credentials to the login API of Nacos 3.x. If s does not have that API, it falls back to the API
+// of Nacos 2.x.
+func (l *login) postLogin(ctx context.Context, s server) (status int, body []byte, err error) {
+	status, body, err = l.post(ctx, s.login+"/v3/auth/user/login")
+	if err != nil {
+		return status, body, err
+	}
+	if status == http.StatusNotFound || status == http.StatusNotImplemented {
+		return l.post(ctx, s.login+"/v1/auth/users/login")
+	}
+	return status, body, nil
+}
+
+// post sends the credentials as a form to the given URL, and returns the response's status and body.
 func (l *login) post(ctx context.Context, address string) (code int, text []byte, err error) {
 	form := url.Values{"username": {l.username}, "password": {l.password}}
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, address, strings.NewReader(form.Encode()))

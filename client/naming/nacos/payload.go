@@ -20,6 +20,21 @@ type payload struct {
 	body    []byte // JSON, sent as the value of an Any that has no type URL
 }
 
+// These are the field numbers of the protobuf messages Payload, Metadata and Any, and of the entries of a protobuf map.
+const (
+	payloadMetadataField = 2
+	payloadBodyField     = 3
+
+	metadataTypeField     = 3
+	metadataHeadersField  = 7
+	metadataClientIPField = 8
+
+	anyValueField = 2
+
+	mapKeyField   = 1
+	mapValueField = 2
+)
+
 // codec is a gRPC codec that encodes and decodes payloads by hand. The message is not registered with the protobuf
 // library, because its name has no package, and another Nacos client in the process may have registered the same name.
 type codec struct{}
@@ -31,12 +46,17 @@ func (codec) Marshal(v any) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("%T is no payload", v)
 	}
-	metadata := appendField(nil, 3, p.kind)
+	metadata := appendField(nil, metadataTypeField, p.kind)
 	for _, key := range slices.Sorted(maps.Keys(p.headers)) {
-		metadata = appendField(metadata, 7, appendField(appendField(nil, 1, key), 2, p.headers[key]))
+		entry := appendField(nil, mapKeyField, key)
+		entry = appendField(entry, mapValueField, p.headers[key])
+		metadata = appendField(metadata, metadataHeadersField, entry)
 	}
-	metadata = appendField(metadata, 8, p.from)
-	return appendField(appendField(nil, 2, metadata), 3, appendField(nil, 2, p.body)), nil
+	metadata = appendField(metadata, metadataClientIPField, p.from)
+	body := appendField(nil, anyValueField, p.body)
+
+	message := appendField(nil, payloadMetadataField, metadata)
+	return appendField(message, payloadBodyField, body), nil
 }
 
 // appendField appends a length-delimited field to a protobuf message.
@@ -52,11 +72,11 @@ func (codec) Unmarshal(data []byte, v any) error {
 	*p = payload{headers: map[string]string{}}
 	return fields(data, func(number protowire.Number, value []byte) error {
 		switch number {
-		case 2:
+		case payloadMetadataField:
 			return fields(value, p.metadata)
-		case 3:
+		case payloadBodyField:
 			return fields(value, func(number protowire.Number, value []byte) error {
-				if number == 2 {
+				if number == anyValueField {
 					p.body = slices.Clone(value)
 				}
 				return nil
@@ -69,19 +89,22 @@ func (codec) Unmarshal(data []byte, v any) error {
 // metadata decodes one field of the Metadata message into p.
 func (p *payload) metadata(number protowire.Number, value []byte) error {
 	switch number {
-	case 3:
+	case metadataTypeField:
 		p.kind = string(value)
-	case 7:
-		var entry [3]string
+	case metadataHeadersField:
+		var headerKey, headerValue string
 		err := fields(value, func(number protowire.Number, value []byte) error {
-			if number < 3 {
-				entry[number] = string(value)
+			switch number {
+			case mapKeyField:
+				headerKey = string(value)
+			case mapValueField:
+				headerValue = string(value)
 			}
 			return nil
 		})
-		p.headers[entry[1]] = entry[2]
+		p.headers[headerKey] = headerValue
 		return err
-	case 8:
+	case metadataClientIPField:
 		p.from = string(value)
 	}
 	return nil

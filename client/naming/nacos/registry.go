@@ -72,7 +72,14 @@ func newInGroup(cfg Config) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Registry{cfg: cfg, servers: servers, login: newLogin(cfg), documents: documents, sharedLock: make(chan struct{}, 1), closed: make(chan struct{})}
+	r := &Registry{
+		cfg:        cfg,
+		servers:    servers,
+		login:      newLogin(cfg),
+		documents:  documents,
+		sharedLock: make(chan struct{}, 1),
+		closed:     make(chan struct{}),
+	}
 	r.entries = naming.Entries{Logger: cfg.Logger, Of: "Nacos " + r.place()}
 	return r, nil
 }
@@ -255,7 +262,8 @@ func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 	if err := r.subscribe(ctx, c); err != nil {
 		return false
 	}
-	for changed(); ; { // Call changed once at the start, to cover changes made before the subscription.
+	changed() // Cover changes that were made before the subscription.
+	for {
 		select {
 		case <-next:
 			next = c.next()

@@ -71,17 +71,11 @@ func (l *registration) heartbeat(ctx context.Context) error {
 		return fmt.Errorf("read the transaction groups: %w", err)
 	}
 	l.serve(groups)
+
 	var trouble error
 	var missing []string
 	for _, m := range l.registry.members {
-		err := m.send(ctx, "register", l.entry)
-		if !webapi.Undone(err) && !errors.Is(err, errLogin) {
-			l.at[m] = true
-		}
-		if err == nil {
-			err = l.warnDuplicate(ctx, m)
-		}
-		if err != nil {
+		if err := l.registerAt(ctx, m); err != nil {
 			trouble = errors.Join(trouble, err)
 			missing = append(missing, m.Address)
 		}
@@ -89,6 +83,7 @@ func (l *registration) heartbeat(ctx context.Context) error {
 	if len(missing) == len(l.registry.members) {
 		return trouble
 	}
+
 	if now := strings.Join(missing, ","); now != l.missing && ctx.Err() == nil {
 		l.missing = now
 		if trouble != nil {
@@ -96,6 +91,19 @@ func (l *registration) heartbeat(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// registerAt sends the entry to one naming server, and then checks whether another process has taken the entry over.
+func (l *registration) registerAt(ctx context.Context, m *member) error {
+	err := m.send(ctx, "register", l.entry)
+	// Even a request that failed, for example by a timeout, may have created the entry.
+	if !webapi.Undone(err) && !errors.Is(err, errLogin) {
+		l.at[m] = true
+	}
+	if err != nil {
+		return err
+	}
+	return l.warnDuplicate(ctx, m)
 }
 
 // serve stores the transaction service groups in the entry. If they have changed, it also increases the entry's term,
@@ -106,9 +114,11 @@ func (l *registration) serve(groups []string) {
 		l.registry.cfg.Logger.Warn("no client finds this node: no transaction group is mapped to its cluster; map one in the naming server's console, or with POST /naming/v1/addGroup there",
 			"cluster", l.entry.Cluster, "namespace", l.entry.Namespace)
 	}
-	if l.entry.Term != 0 && slices.Equal(groups, l.groups) {
+	initialized := l.entry.Term != 0
+	if initialized && slices.Equal(groups, l.groups) {
 		return
 	}
+
 	units := make(map[string]string) // units maps each group to the node's unit.
 	for _, group := range groups {
 		units[group] = l.entry.Unit
@@ -123,11 +133,14 @@ func (l *registration) serve(groups []string) {
 // requests that are meant for the other.
 func (l *registration) warnDuplicate(ctx context.Context, m *member) error {
 	mine, other, err := l.owners(ctx, m)
-	if err == nil && other && !mine && !l.warned {
+	if err != nil {
+		return err
+	}
+	if other && !mine && !l.warned {
 		l.warned = true
 		l.registry.cfg.Logger.Warn("another process is listed in the naming server under this node's address; give each process its own advertised address", "node", l.entry.Unit)
 	}
-	return err
+	return nil
 }
 
 // entryOwners reports whether m lists the node's address for this process (mine), and for another process (other).
@@ -139,12 +152,14 @@ func (l *registration) owners(ctx context.Context, m *member) (mine, other bool,
 	}
 	nodes, _, err := m.discover(ctx, l.entry.Namespace, l.groups[0])
 	for _, n := range nodes {
-		if n.Transaction.Host == l.entry.Transaction.Host && n.Transaction.Port == l.entry.Transaction.Port {
-			if n.Metadata[processKey] == l.process {
-				mine = true
-			} else {
-				other = true
-			}
+		sameAddress := n.Transaction.Host == l.entry.Transaction.Host && n.Transaction.Port == l.entry.Transaction.Port
+		if !sameAddress {
+			continue
+		}
+		if n.Metadata[processKey] == l.process {
+			mine = true
+		} else {
+			other = true
 		}
 	}
 	return mine, other, err
@@ -158,14 +173,22 @@ func (l *registration) deregister(ctx context.Context) error {
 	l.entry.Term = max(time.Now().UnixMilli(), l.entry.Term+1)
 	var trouble error
 	for m := range l.at {
-		mine, _, err := l.owners(ctx, m)
-		if err == nil && mine {
-			err = m.send(ctx, "unregister", l.entry)
-		}
-		trouble = errors.Join(trouble, err)
+		trouble = errors.Join(trouble, l.deregisterAt(ctx, m))
 	}
 	if trouble != nil {
 		return l.registry.wrap("take "+l.entry.Unit+" off the list; its entry ends by itself", trouble)
 	}
 	return nil
+}
+
+// deregisterAt removes the node's entry from one naming server, if the entry belongs to this process.
+func (l *registration) deregisterAt(ctx context.Context, m *member) error {
+	mine, _, err := l.owners(ctx, m)
+	if err != nil {
+		return err
+	}
+	if !mine {
+		return nil
+	}
+	return m.send(ctx, "unregister", l.entry)
 }

@@ -34,16 +34,22 @@ type member struct {
 // call sends a request, and logs in first if a user is configured. If the server refuses the token, call logs in again
 // and retries once.
 func (m *member) call(ctx context.Context, q webapi.Question, answer any) error {
-	for renewed := false; ; renewed = true {
-		token, err := m.loggedIn(ctx, renewed)
-		if err == nil {
-			q.Header = http.Header{"Authorization": {token}}
-			_, err = m.Ask(ctx, q, answer)
-		}
-		if renewed || m.username == "" || !webapi.Refused(err, http.StatusUnauthorized, http.StatusForbidden) {
-			return m.wrap(err)
-		}
+	err := m.callOnce(ctx, q, answer, false)
+	if m.username != "" && webapi.Refused(err, http.StatusUnauthorized, http.StatusForbidden) {
+		err = m.callOnce(ctx, q, answer, true)
 	}
+	return m.wrap(err)
+}
+
+// callOnce sends a request with the access token. If forceLogin is true, it first logs in to get a new token.
+func (m *member) callOnce(ctx context.Context, q webapi.Question, answer any, forceLogin bool) error {
+	token, err := m.loggedIn(ctx, forceLogin)
+	if err != nil {
+		return err
+	}
+	q.Header = http.Header{"Authorization": {token}}
+	_, err = m.Ask(ctx, q, answer)
+	return err
 }
 
 func (m *member) wrap(err error) error {
@@ -65,9 +71,11 @@ type result struct {
 func (m *member) loggedIn(ctx context.Context, anew bool) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.username == "" || m.token != "" && !anew {
+	canUseCached := m.token != "" && !anew
+	if m.username == "" || canUseCached {
 		return m.token, nil
 	}
+
 	var a result
 	_, err := m.Ask(ctx, webapi.Question{
 		Method: http.MethodPost, Path: "/api/v1/auth/login", Body: map[string]string{"username": m.username, "password": m.password},
@@ -186,8 +194,11 @@ func (m *member) send(ctx context.Context, verb string, e entry) error {
 		Method: http.MethodPost, Path: "/naming/v1/" + verb, Body: e,
 		Query: url.Values{"namespace": {e.Namespace}, "clusterName": {e.Cluster}, "unit": {e.Unit}},
 	}, &a)
-	if err == nil && a.Code != "200" {
-		err = m.wrap(fmt.Errorf("it answers %s: %.200q", a.Code, a.Message))
+	if err != nil {
+		return err
 	}
-	return err
+	if a.Code != "200" {
+		return m.wrap(fmt.Errorf("it answers %s: %.200q", a.Code, a.Message))
+	}
+	return nil
 }

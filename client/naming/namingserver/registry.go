@@ -67,11 +67,11 @@ func (r *Registry) shuffled() []*member {
 // group returns the transaction service group that Resolve and Watch look up.
 func (r *Registry) group(ctx context.Context) (string, error) {
 	groups, err := r.groups(ctx)
-	if err == nil && len(groups) == 0 {
-		err = fmt.Errorf("no transaction group is mapped to the cluster %s", r.cfg.Cluster)
-	}
 	if err != nil {
 		return "", err
+	}
+	if len(groups) == 0 {
+		return "", fmt.Errorf("no transaction group is mapped to the cluster %s", r.cfg.Cluster)
 	}
 	return groups[0], nil
 }
@@ -124,7 +124,8 @@ func (r *Registry) watch(ctx context.Context, m *member, changed func()) (begun 
 	if err != nil {
 		return false // The caller sees the error when it calls Resolve.
 	}
-	for before := []string(nil); ; {
+	var before []string
+	for {
 		nodes, term, err := m.discover(ctx, r.cfg.Namespace, group)
 		if err != nil {
 			return begun

@@ -69,10 +69,11 @@ func (s System) AnnounceIfAsked() {
 		return
 	}
 	r, err := s.Open(words[0], words[1], slog.New(slog.DiscardHandler))
-	if err == nil {
-		err = r.Announce(context.Background(), words[2], func(error) {})
+	if err != nil {
+		panic(err)
 	}
-	panic(err)
+	// The context never ends, so Announce returns only if it fails.
+	panic(r.Announce(context.Background(), words[2], func(error) {}))
 }
 
 // scenario is one test of the suite. Each scenario uses a separate cluster name.
@@ -222,7 +223,10 @@ func (n *Node) last() (state error, any bool) {
 // AwaitListed waits until the node's last reported state is listed.
 func (n *Node) AwaitListed() {
 	n.t.Helper()
-	require.Eventually(n.t, func() bool { err, any := n.last(); return any && err == nil }, patience, 5*time.Millisecond, "listed")
+	require.Eventually(n.t, func() bool {
+		err, reported := n.last()
+		return reported && err == nil
+	}, patience, 5*time.Millisecond, "listed")
 }
 
 // RegisteredOnce checks that the node has not registered more often than necessary. received is the number of
@@ -302,7 +306,8 @@ func awaitTold(t *testing.T, r Registry, changes chan struct{}, want ...string) 
 	late := time.After(patience)
 	again := time.NewTicker(50 * time.Millisecond) // Retry, because a busy server may not respond at once.
 	defer again.Stop()
-	for told := false; ; {
+	told := false
+	for {
 		select {
 		case <-changes:
 			told = true
@@ -316,7 +321,12 @@ func awaitTold(t *testing.T, r Registry, changes chan struct{}, want ...string) 
 	}
 }
 
-const one, two, six = "10.0.0.1:8091", "10.0.0.2:8091", "[2001:db8::7]:8091"
+// These are the addresses of the nodes in the scenarios.
+const (
+	one = "10.0.0.1:8091"
+	two = "10.0.0.2:8091"
+	six = "[2001:db8::7]:8091"
+)
 
 func nodesComeAndGo(t *testing.T, w *world) {
 	clients, servers := w.registry(), w.registry()
@@ -499,10 +509,11 @@ func silent(t *testing.T, w *world) {
 // registryIsClosed checks that Close may be called twice, and how Resolve and Announce behave afterwards.
 func closed(t *testing.T, w *world) {
 	r := w.registry()
-	require.Error(t, func() error { _, err := r.Resolve(t.Context()); return err }())
-	require.NoError(t, r.Close())
-	require.NoError(t, r.Close())
 	_, err := r.Resolve(t.Context())
+	require.Error(t, err)
+	require.NoError(t, r.Close())
+	require.NoError(t, r.Close())
+	_, err = r.Resolve(t.Context())
 	assert.ErrorContains(t, err, "closed")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

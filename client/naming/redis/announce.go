@@ -64,22 +64,28 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 func (l *registration) write(ctx context.Context, first bool) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
+
 	before, err := l.registry.client.SetArgs(ctx, l.key(), l.value, goredis.SetArgs{Get: true, TTL: lifetime}).Result()
 	lost := errors.Is(err, goredis.Nil)
 	if err != nil && !lost {
 		return err
 	}
-	if !first && !lost && before != l.value && !l.warned {
+	isRenewal := !first && !lost
+	if isRenewal && before != l.value && !l.warned {
 		l.warned = true
 		l.registry.cfg.Logger.Warn("another process is listed in Redis under this node's address; give each process its own advertised address", "key", l.key())
 	}
+
+	// An error on the legacy hash is not fatal. Warn only if Redis itself has refused the command.
+	mirrorErr := l.registry.mirror(ctx, l.entry)
 	var refused goredis.Error
-	if err := l.registry.mirror(ctx, l.entry); errors.As(err, &refused) && !l.hashWarned {
+	if errors.As(mirrorErr, &refused) && !l.hashWarned {
 		l.hashWarned = true
 		l.registry.cfg.Logger.Warn("Java clients up to 1.4.2 will not find this node; for them, let it write this hash",
-			"key", l.registry.channel, "error", err)
+			"key", l.registry.channel, "error", mirrorErr)
 	}
-	if !first && !lost {
+
+	if isRenewal {
 		return nil
 	}
 	return l.registry.client.Publish(ctx, l.registry.channel, l.entry+"-register").Err()
@@ -95,14 +101,23 @@ func (l *registration) deregister(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), naming.RequestWait)
 	defer cancel()
-	removed, err := remove.Run(ctx, l.registry.client, []string{l.key()}, l.value).Int()
-	if err == nil && removed == 1 {
-		// If this fails, the next node that updates the hash removes the field.
-		l.registry.client.HDel(ctx, l.registry.channel, l.entry)
-		err = l.registry.client.Publish(ctx, l.registry.channel, l.entry+"-unregister").Err()
-	}
-	if err != nil {
+	if err := l.deleteKey(ctx); err != nil {
 		return l.registry.wrap("take "+l.key()+" off the list; its entry ends by itself", err)
 	}
 	return nil
+}
+
+// deleteKey deletes the node's key if it still belongs to this process. It then also deletes the node's field in
+// the legacy hash, and publishes an unregister message.
+func (l *registration) deleteKey(ctx context.Context) error {
+	removed, err := remove.Run(ctx, l.registry.client, []string{l.key()}, l.value).Int()
+	if err != nil {
+		return err
+	}
+	if removed != 1 {
+		return nil
+	}
+	// If this fails, the next node that updates the hash removes the field.
+	l.registry.client.HDel(ctx, l.registry.channel, l.entry)
+	return l.registry.client.Publish(ctx, l.registry.channel, l.entry+"-unregister").Err()
 }

@@ -56,7 +56,8 @@ func (cfg Config) withDefaults() (Config, error) {
 		cfg.Cluster = "default"
 	}
 	// Java splits keys at the underscore, and the characters *?[]\^ are special in Redis's key patterns.
-	if strings.ContainsFunc(cfg.Cluster, func(r rune) bool { return r <= ' ' || r == 0x7f || strings.ContainsRune("_*?[]\\^", r) }) {
+	isForbidden := func(r rune) bool { return r <= ' ' || r == 0x7f || strings.ContainsRune("_*?[]\\^", r) }
+	if strings.ContainsFunc(cfg.Cluster, isForbidden) {
 		return cfg, fmt.Errorf(`registry in Redis: cluster %q: want a name without blanks, underlines, control characters and *?[]\^`, cfg.Cluster)
 	}
 	if cfg.Username != "" && cfg.Password == "" {

@@ -28,12 +28,18 @@ func (r *Registry) mirror(ctx context.Context, entry string) error {
 		return err
 	}
 	fields, err := r.client.HGetAll(ctx, r.channel).Result()
+	if err != nil {
+		return err
+	}
 	for other, value := range fields {
-		if err == nil && other != entry && value == mirrored {
-			err = removeOrphan.Run(ctx, r.client, []string{r.channel, r.prefix + other}, other, mirrored).Err()
+		if other == entry || value != mirrored {
+			continue
+		}
+		if err := removeOrphan.Run(ctx, r.client, []string{r.channel, r.prefix + other}, other, mirrored).Err(); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // hashEntries returns the nodes that Java servers have written to the hash. It omits the mirrored fields.

@@ -46,13 +46,20 @@ func New(cfg Config) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	channel := keyPrefix + cfg.Cluster
-	return &Registry{cfg: cfg, channel: channel, prefix: channel + "_", entries: naming.Entries{Logger: cfg.Logger, Of: "Redis " + channel}, client: goredis.NewClient(&goredis.Options{
+	client := goredis.NewClient(&goredis.Options{
 		Addr: cfg.Address, Username: cfg.Username, Password: cfg.Password, DB: cfg.Database, TLSConfig: cfg.TLS,
 		DialTimeout: naming.RequestWait, DialerRetries: 1, ReadTimeout: naming.RequestWait, WriteTimeout: naming.RequestWait,
 		ContextTimeoutEnabled: true, Protocol: 2, DisableIdentity: true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-	})}, nil
+	})
+	channel := keyPrefix + cfg.Cluster
+	return &Registry{
+		cfg:     cfg,
+		client:  client,
+		channel: channel,
+		prefix:  channel + "_",
+		entries: naming.Entries{Logger: cfg.Logger, Of: "Redis " + channel},
+	}, nil
 }
 
 // OfCluster implements naming.Clustered.
@@ -120,15 +127,28 @@ func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 	before, _ := r.Resolve(ctx)
 	changed() // Cover changes that were made before the subscription.
 	for {
+		// A timeout only means that no message has arrived, and that it is time to poll.
 		_, err := messages.ReceiveTimeout(ctx, refresh)
-		var silence interface{ Timeout() bool }
-		if err != nil && !(errors.As(err, &silence) && silence.Timeout()) || ctx.Err() != nil {
+		if err != nil && !isTimeout(err) {
 			return true
 		}
+		if ctx.Err() != nil {
+			return true
+		}
+		gotMessage := err == nil
+
 		now, resolveErr := r.Resolve(ctx)
-		if err == nil || resolveErr == nil && !slices.Equal(now, before) || resolveErr != nil && before != nil {
+		listChanged := resolveErr == nil && !slices.Equal(now, before)
+		// Resolve also fails when the last node's key has expired.
+		listLost := resolveErr != nil && before != nil
+		if gotMessage || listChanged || listLost {
 			before = now
 			changed()
 		}
 	}
+}
+
+func isTimeout(err error) bool {
+	var timeoutErr interface{ Timeout() bool }
+	return errors.As(err, &timeoutErr) && timeoutErr.Timeout()
 }

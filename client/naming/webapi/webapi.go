@@ -14,6 +14,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -45,7 +46,8 @@ type Server struct {
 func New(address string, secure *tls.Config) (*Server, error) {
 	scheme, host, found := strings.Cut(strings.TrimSuffix(address, "/"), "://")
 	if !found {
-		scheme, host = "http", scheme
+		host = scheme // Without a separator, Cut returns the whole address as its first result.
+		scheme = "http"
 		if secure != nil {
 			scheme = "https"
 		}
@@ -103,14 +105,7 @@ func (r *Refusal) Error() string {
 // Refused reports whether err wraps a Refusal with one of the given status codes.
 func Refused(err error, codes ...int) bool {
 	var refusal *Refusal
-	if errors.As(err, &refusal) {
-		for _, code := range codes {
-			if refusal.Code == code {
-				return true
-			}
-		}
-	}
-	return false
+	return errors.As(err, &refusal) && slices.Contains(codes, refusal.Code)
 }
 
 // Ask sends a request and decodes the JSON response into answer, unless that is nil. It returns the response's
@@ -183,19 +178,26 @@ func (s *Server) send(ctx context.Context, q Question) (*http.Response, error) {
 // Undone reports whether err proves that the server did not execute the request: the request was never sent, or was
 // refused with a status below 500. After any other error, the request may have taken effect.
 func Undone(err error) bool {
-	var unsent *net.OpError
+	if errors.Is(err, ErrClosed) {
+		return true
+	}
+	var opErr *net.OpError
+	if errors.As(err, &opErr) && opErr.Op == "dial" {
+		return true
+	}
 	var refusal *Refusal
-	return errors.Is(err, ErrClosed) || errors.As(err, &unsent) && unsent.Op == "dial" ||
-		errors.As(err, &refusal) && refusal.Code < http.StatusInternalServerError
+	return errors.As(err, &refusal) && refusal.Code < http.StatusInternalServerError
 }
 
 // WithPort adds the default port, 80 or 443, to an http:// or https:// URL that has no port. The URL must not have a
 // path.
 func WithPort(address string) string {
 	address = strings.TrimSuffix(address, "/")
-	scheme, _, found := strings.Cut(address, "://")
-	if port := map[string]string{"http": "80", "https": "443"}[scheme]; found && port != "" {
-		return naming.WithPort(address, port)
+	switch {
+	case strings.HasPrefix(address, "http://"):
+		return naming.WithPort(address, "80")
+	case strings.HasPrefix(address, "https://"):
+		return naming.WithPort(address, "443")
 	}
 	return address
 }

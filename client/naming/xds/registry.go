@@ -150,7 +150,8 @@ func (r *Registry) replace(k snapshot) {
 func (r *Registry) silent() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.known.settled || r.known.err != nil {
+	hasSuccessfulResult := r.known.settled && r.known.err == nil
+	if !hasSuccessfulResult {
 		r.replace(snapshot{settled: true})
 	}
 }
@@ -165,12 +166,13 @@ func (r *Registry) current() snapshot {
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	r.begin()
 	k := r.current()
-	for ; !k.settled; k = r.current() {
+	for !k.settled {
 		select {
 		case <-k.changed:
 		case <-ctx.Done():
 			return nil, fmt.Errorf("registry behind xDS: no answer from %s yet: %w", r.servers[0].URI, ctx.Err())
 		}
+		k = r.current()
 	}
 	if k.err != nil {
 		return nil, fmt.Errorf("registry behind xDS: %w", k.err)
@@ -185,7 +187,8 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 // Watch implements naming.Watcher.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	r.begin()
-	for answers := 0; ; {
+	answers := 0
+	for {
 		k := r.current()
 		if k.answers != answers {
 			answers = k.answers

@@ -49,8 +49,8 @@ func (l *registration) owns(entry *zk.Stat) bool {
 // a session, and this package never resumes a session on a new connection. So keepAlive creates the znode again on each
 // new connection.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
-	var on *zk.Conn
-	for told := false; ; told = true {
+	var on *zk.Conn // registeredOn is the connection on which register last succeeded.
+	for first := true; ; first = false {
 		var changes <-chan zk.Event
 		err := l.registry.call(ctx, "list "+l.path, func(c *zk.Conn) (err error) {
 			if c != on {
@@ -65,7 +65,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 		if err != nil {
 			return err
 		}
-		if !told {
+		if first {
 			listed()
 		}
 		select {
@@ -127,17 +127,18 @@ func (l *registration) register(c *zk.Conn) error {
 				continue
 			}
 		}
-		switch {
-		case err == nil:
-			l.listed = true
-			l.sessions = nil
-			return nil
-		case errors.Is(err, zk.ErrNoNode):
-			err = createPath(c, l.registry.path)
+		if errors.Is(err, zk.ErrNoNode) { // The cluster's znode, which is the parent, does not exist yet.
+			if err := createPath(c, l.registry.path); err != nil {
+				return err
+			}
+			continue
 		}
 		if err != nil {
 			return err
 		}
+		l.listed = true
+		l.sessions = nil // The deferred function adds the current session.
+		return nil
 	}
 }
 
@@ -165,8 +166,11 @@ func (l *registration) deregister(ctx context.Context) error {
 	}
 	return l.registry.call(context.WithoutCancel(ctx), "take "+l.path+" off the list; its entry ends with its session", func(c *zk.Conn) error {
 		exists, stat, err := c.Exists(l.path)
-		if err != nil || !exists || !l.owns(stat) {
+		if err != nil {
 			return err
+		}
+		if !exists || !l.owns(stat) {
+			return nil
 		}
 		if err := c.Delete(l.path, stat.Version); err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return err

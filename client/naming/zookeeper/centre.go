@@ -175,21 +175,16 @@ func (n nodes) watch(ctx context.Context, document string, watches map[string]<-
 	parent := n.registry.chroot + settingsRoot
 	return n.registry.call(ctx, "watch the settings under "+parent, func(conn *zk.Conn) error {
 		children, _, err := conn.Children(parent)
-		for watches[parent] == nil && (err == nil || errors.Is(err, zk.ErrNoNode)) {
-			var events <-chan zk.Event
-			children, _, events, err = conn.ChildrenW(parent)
-			if errors.Is(err, zk.ErrNoNode) {
-				var exists bool
-				exists, _, events, err = conn.ExistsW(parent)
-				if exists {
-					continue // The root has just been created, so watch its children instead.
-				}
-			}
-			watches[parent] = events
-		}
 		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return err
 		}
+		if watches[parent] == nil {
+			children, watches[parent], err = watchChildren(conn, parent)
+			if err != nil {
+				return err
+			}
+		}
+
 		paths, err := settings(parent, children)
 		if err != nil {
 			return err

@@ -72,9 +72,10 @@ func Servers(list string) (servers []string) {
 // addressesAndChroot returns the addresses of Servers, and the root path or "".
 func (cfg Config) ensemble() (addresses []string, chroot string) {
 	addresses = slices.Clone(cfg.Servers)
-	last := &addresses[len(addresses)-1]
-	if i := strings.IndexByte(*last, '/'); i >= 0 {
-		*last, chroot = (*last)[:i], strings.TrimRight((*last)[i:], "/")
+	last := len(addresses) - 1
+	if host, root, found := strings.Cut(addresses[last], "/"); found {
+		addresses[last] = host
+		chroot = strings.TrimRight("/"+root, "/")
 	}
 	return addresses, chroot
 }
@@ -96,7 +97,8 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Cluster == "" {
 		cfg.Cluster = "default"
 	}
-	if strings.ContainsFunc(cfg.Cluster, func(r rune) bool { return r <= ' ' || r == 0x7f || r == '/' }) || cfg.Cluster == "." || cfg.Cluster == ".." {
+	isForbidden := func(r rune) bool { return r <= ' ' || r == 0x7f || r == '/' }
+	if strings.ContainsFunc(cfg.Cluster, isForbidden) || cfg.Cluster == "." || cfg.Cluster == ".." {
 		return cfg, fmt.Errorf("zookeeper: cluster %q: want a name without blanks, slashes and control characters", cfg.Cluster)
 	}
 	if (cfg.Username == "") != (cfg.Password == "") {

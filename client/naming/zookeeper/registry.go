@@ -122,11 +122,11 @@ func (r *Registry) call(ctx context.Context, what string, requests func(c *zk.Co
 	defer cancel()
 	answered := make(chan error, 1)
 	go func() {
-		err := r.authenticate(conn)
-		if err == nil {
-			err = requests(conn)
+		if err := r.authenticate(conn); err != nil {
+			answered <- err
+			return
 		}
-		answered <- err
+		answered <- requests(conn)
 	}()
 	select {
 	case err = <-answered:
@@ -220,17 +220,27 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 // returned channel receives an event at the next change, or when the connection is closed.
 func (r *Registry) nextChange(ctx context.Context) (events <-chan zk.Event, err error) {
 	err = r.call(ctx, "watch "+r.path, func(c *zk.Conn) (err error) {
-		for {
-			_, _, events, err = c.ChildrenW(r.path)
-			if !errors.Is(err, zk.ErrNoNode) {
-				return err
-			}
-			exists, _, created, err := c.ExistsW(r.path)
-			if err != nil || !exists {
-				events = created
-				return err
-			}
-		}
+		_, events, err = watchChildren(c, r.path)
+		return err
 	})
 	return events, err
+}
+
+// watchChildren returns the children of a znode, and sets a watch on them. If the znode does not exist, it
+// returns no children, and watches for the znode's creation instead.
+func watchChildren(c *zk.Conn, node string) ([]string, <-chan zk.Event, error) {
+	for {
+		children, _, events, err := c.ChildrenW(node)
+		if !errors.Is(err, zk.ErrNoNode) {
+			return children, events, err
+		}
+		exists, _, created, err := c.ExistsW(node)
+		if err != nil {
+			return nil, nil, err
+		}
+		if !exists {
+			return nil, created, nil
+		}
+		// The znode has just been created, so try again to watch its children.
+	}
 }

@@ -142,10 +142,15 @@ func (o *options) run(log *slog.Logger) error {
 	}
 	defer client.Close()
 	t := topic{client.Topic(ctx, o.topic, log), o.topic}
+
+	// In the coordinators' network, accept the tunnelled connections.
 	if len(o.coordinators) > 0 {
-		t.serve(ctx, tunnel.New(ctx, t.publish, allow(o.coordinators, log)), tunnel.Acceptors)
+		endpoint := tunnel.New(ctx, t.publish, allow(o.coordinators, log))
+		t.serve(ctx, endpoint, tunnel.Acceptors)
 		return nil
 	}
+
+	// Beside a service, forward the connections of the local ports through the tunnel.
 	certificates, err := certs.Open(o.tls, log)
 	if err != nil {
 		return err

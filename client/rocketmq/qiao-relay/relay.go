@@ -21,6 +21,8 @@ const (
 	dialTimeout      = 5 * time.Second
 	handshakeTimeout = 15 * time.Second
 	probeInterval    = time.Second
+	// probesPerWarning limits the log: only one in this many failed probes is reported.
+	probesPerWarning = 30
 )
 
 // allow returns the tunnel's accept function for the relay in the coordinators' network. It dials only the listed
@@ -60,8 +62,9 @@ type forwarder struct {
 // It closes the port while the coordinator is unreachable. Java's client tries another node at once if its connection
 // is refused, but waits for its timeout if the connection is accepted and then dropped.
 func (f forwarder) serve(ctx context.Context, l net.Listener, coordinator string) {
-	for ; l != nil; l = f.reopen(ctx, l.Addr().String(), coordinator) {
+	for l != nil {
 		f.accept(ctx, l, coordinator)
+		l = f.reopen(ctx, l.Addr().String(), coordinator)
 	}
 }
 
@@ -69,7 +72,8 @@ func (f forwarder) serve(ctx context.Context, l net.Listener, coordinator string
 // returns.
 func (f forwarder) accept(ctx context.Context, l net.Listener, coordinator string) {
 	defer l.Close()
-	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
+	stop := context.AfterFunc(ctx, func() { _ = l.Close() })
+	defer stop()
 	for {
 		service, err := l.Accept()
 		if err != nil {
@@ -91,22 +95,27 @@ func (f forwarder) accept(ctx context.Context, l net.Listener, coordinator strin
 // reopen probes the coordinator until it responds, and then listens on local again. It returns nil if ctx ends first.
 func (f forwarder) reopen(ctx context.Context, local, coordinator string) net.Listener {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		probe, err := f.dial(ctx, coordinator)
+		l, err := f.listenIfReachable(ctx, local, coordinator)
 		if err == nil {
-			_ = probe.NetConn().Close()
-			var l net.Listener
-			l, err = net.Listen("tcp", local)
-			if err == nil {
-				f.log.Info("forwarding", "from", local, "to", coordinator)
-				return l
-			}
+			f.log.Info("forwarding", "from", local, "to", coordinator)
+			return l
 		}
-		if attempt%30 == 0 && ctx.Err() == nil {
+		if attempt%probesPerWarning == 0 && ctx.Err() == nil {
 			f.log.Warn("the port is closed until its coordinator answers", "port", local, "error", err)
 		}
 		_ = sleep.For(ctx, probeInterval)
 	}
 	return nil
+}
+
+// listenIfReachable probes the coordinator with one connection, and listens on local if the probe succeeds.
+func (f forwarder) listenIfReachable(ctx context.Context, local, coordinator string) (net.Listener, error) {
+	probe, err := f.dial(ctx, coordinator)
+	if err != nil {
+		return nil, err
+	}
+	_ = probe.NetConn().Close()
+	return net.Listen("tcp", local)
 }
 
 // dial opens a tunnelled connection to the coordinator, and completes the TLS handshake.
@@ -143,7 +152,8 @@ func (f forwarder) forward(ctx context.Context, service net.Conn, coordinator st
 			_ = secure.NetConn().Close()
 		}
 	}()
-	switch _, err := io.Copy(service, secure); {
+	_, err = io.Copy(service, secure)
+	switch {
 	case err == nil:
 		return errors.New("it ended on the other side: see the logs of the coordinator and its relay")
 	case errors.Is(err, io.ErrClosedPipe):

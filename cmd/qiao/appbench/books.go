@@ -47,11 +47,15 @@ func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 
 // undoRecords are two accounts, one per database, that count the branches still waiting for phase two. Records with
 // log_status 1 are not counted: they are only markers that a rollback has left.
-var undoRecords = []account{{0, "undo_log", "1 - log_status"}, {1, "undo_log", "1 - log_status"}}
+var undoRecords = []account{
+	{database: 0, table: "undo_log", term: "1 - log_status"},
+	{database: 1, table: "undo_log", term: "1 - log_status"},
+}
 
 // awaitPhaseTwo waits until the undo records are gone or the timeout expires. A timeout is not an error.
 func (b books) awaitPhaseTwo(ctx context.Context, patience time.Duration) error {
-	_, _, err := books{pools: b.pools}.audit(ctx, nil, patience)
+	withoutAccounts := books{pools: b.pools} // audit then checks only the undo records
+	_, _, err := withoutAccounts.audit(ctx, nil, patience)
 	return err
 }
 
@@ -59,7 +63,8 @@ func (b books) awaitPhaseTwo(ctx context.Context, patience time.Duration) error 
 // expected change of each account. audit returns a description of each account that changed by a different amount, and
 // the number of undo records that remain.
 func (b books) audit(ctx context.Context, committed []int64, patience time.Duration) (wrong []string, undo int64, err error) {
-	for deadline := time.Now().Add(patience); ; _ = sleep.For(ctx, 50*time.Millisecond) {
+	deadline := time.Now().Add(patience)
+	for {
 		records, err := b.sums(ctx, undoRecords)
 		if err != nil {
 			return nil, 0, err
@@ -77,8 +82,11 @@ func (b books) audit(ctx context.Context, committed []int64, patience time.Durat
 					a.term, a.table, change, committed[i]))
 			}
 		}
-		if len(wrong) == 0 && undo == 0 || time.Now().After(deadline) {
+
+		settled := len(wrong) == 0 && undo == 0
+		if settled || time.Now().After(deadline) {
 			return wrong, undo, nil
 		}
+		_ = sleep.For(ctx, 50*time.Millisecond) // if ctx has ended, the next query fails
 	}
 }

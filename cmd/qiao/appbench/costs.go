@@ -72,6 +72,8 @@ func (c *costs) divide(r *Result, orders int64, proxies bool) {
 		r.DatabaseCPU = each(milliseconds(c.databaseCPU))
 	}
 	if c.bytes > 0 {
-		r.Statements, r.Prepares, r.Bytes = each(float64(c.statements)), each(float64(c.prepares)), each(float64(c.bytes))
+		r.Statements = each(float64(c.statements))
+		r.Prepares = each(float64(c.prepares))
+		r.Bytes = each(float64(c.bytes))
 	}
 }

@@ -58,8 +58,11 @@ func (s Server) cpuClock(ctx context.Context) (cpuClock, error) {
 // serverOf returns the main process of the database server that holds the other end of conn.
 func serverOf(conn net.Conn) (process, bool) {
 	inode := socketInode(conn.RemoteAddr(), conn.LocalAddr())
+	if inode == "" {
+		return process{}, false
+	}
 	for _, p := range processes() {
-		if inode == "" || !slices.Contains(serverPrograms, p.program) || !p.holds("socket:["+inode+"]") {
+		if !slices.Contains(serverPrograms, p.program) || !p.holds("socket:["+inode+"]") {
 			continue
 		}
 		if parent, err := readProcess(p.parent); err == nil && parent.program == p.program {
@@ -74,13 +77,21 @@ func serverOf(conn net.Conn) (process, bool) {
 // socketInode returns the inode of the TCP socket with the given addresses, or "" if there is none in this network
 // namespace.
 func socketInode(local, remote net.Addr) string {
-	const localField, remoteField, inodeField = 1, 2, 9
-	for file, form := range map[string]func(net.IP) net.IP{"/proc/net/tcp": net.IP.To4, "/proc/net/tcp6": net.IP.To16} {
-		ends := [2]string{procAddress(local, form), procAddress(remote, form)}
+	// These are indexes into the fields of a line in /proc/net/tcp.
+	const (
+		localField  = 1
+		remoteField = 2
+		inodeField  = 9
+	)
+	// Each file lists IP addresses in its own form: with 4 bytes or with 16.
+	formByFile := map[string]func(net.IP) net.IP{"/proc/net/tcp": net.IP.To4, "/proc/net/tcp6": net.IP.To16}
+	for file, form := range formByFile {
+		localText := procAddress(local, form)
+		remoteText := procAddress(remote, form)
 		table, _ := bounded.Text.ReadFile(file) // /proc/net/tcp6 is missing on a kernel without IPv6
 		for line := range strings.Lines(string(table)) {
 			fields := strings.Fields(line)
-			if len(fields) > inodeField && ends == [2]string{fields[localField], fields[remoteField]} {
+			if len(fields) > inodeField && fields[localField] == localText && fields[remoteField] == remoteText {
 				return fields[inodeField]
 			}
 		}
@@ -125,10 +136,17 @@ func processes() (all []process) {
 	return all
 }
 
+// readProcess parses /proc/PID/stat, which has the form "PID (program) field field ...".
 func readProcess(id int) (process, error) {
 	// These are indexes into the fields that follow the program's name.
-	const parent, childrenUser, childrenSystem, started = 1, 13, 14, 19
-	const tick = 10 * time.Millisecond
+	const (
+		parent         = 1
+		childrenUser   = 13
+		childrenSystem = 14
+		started        = 19
+	)
+	const tick = 10 * time.Millisecond // the unit of the CPU times in that file
+
 	stat, err := bounded.Text.ReadFile(fmt.Sprintf("/proc/%d/stat", id))
 	if err != nil {
 		return process{}, err
@@ -166,7 +184,8 @@ func (p process) cpuWithChildren() (time.Duration, error) {
 	const attempts = 100
 	for range attempts {
 		before, err := readProcess(p.id)
-		if err != nil || before.started != p.started {
+		hasEnded := err != nil || before.started != p.started // a different start time means that the id was reused
+		if hasEnded {
 			return 0, errors.New("the server's process has ended")
 		}
 		running, err := p.cpuOfRunning()
@@ -188,9 +207,9 @@ func (p process) cpuOfRunning() (sum time.Duration, err error) {
 		if other.id != p.id && other.parent != p.id {
 			continue
 		}
-		// The clock id below is computed as in clock_getcpuclockid(3).
+		clockID := int32(^other.id<<3 | schedulerClock) // computed as in clock_getcpuclockid(3)
 		var used unix.Timespec
-		if err := unix.ClockGettime(int32(^other.id<<3|schedulerClock), &used); err != nil {
+		if err := unix.ClockGettime(clockID, &used); err != nil {
 			return 0, err
 		}
 		sum += time.Duration(used.Nano())

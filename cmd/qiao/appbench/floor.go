@@ -47,18 +47,23 @@ func openFloor(ctx context.Context, s Setup) (Service, error) {
 
 // prepare prepares all statements that the workload uses. It finds them in the first ten orders, which include every
 // kind of statement.
-func (f *floor) prepare(ctx context.Context, w Workload) (err error) {
+func (f *floor) prepare(ctx context.Context, w Workload) error {
 	for id := range int64(10) {
 		for _, step := range w.order(id).Steps {
 			prepared := f.prepared[step.Database]
 			for _, s := range append(f.withImages(step.Statements), Statement{SQL: insertUndo}) {
-				if err == nil && prepared[s.SQL] == nil {
-					prepared[s.SQL], err = f.DB[step.Database].PrepareContext(ctx, f.rebind(s.SQL))
+				if prepared[s.SQL] != nil {
+					continue
 				}
+				stmt, err := f.DB[step.Database].PrepareContext(ctx, f.rebind(s.SQL))
+				if err != nil {
+					return err
+				}
+				prepared[s.SQL] = stmt
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 // withImages returns the statements together with the queries that read their before and after images. An image query
@@ -110,9 +115,10 @@ func (f *floor) branch(ctx context.Context, tx *sql.Tx, xid string, step Step) e
 		}
 	}
 	record, err := json.Marshal(images)
-	if err == nil {
-		_, err = tx.StmtContext(ctx, prepared[insertUndo]).ExecContext(ctx, 1, xid, record)
+	if err != nil {
+		return err
 	}
+	_, err = tx.StmtContext(ctx, prepared[insertUndo]).ExecContext(ctx, 1, xid, record)
 	return err
 }
 

@@ -12,7 +12,8 @@ const (
 	hotCallers = 4
 	// hotOrders is the number of orders to run, and every hotDeclineEvery-th order is declined. That yields about
 	// fourteen samples of two consecutive commits, and seven samples with a declined order between the commits.
-	hotOrders, hotDeclineEvery = 31, 4
+	hotOrders       = 31
+	hotDeclineEvery = 4
 )
 
 // ending records an order's error, and the value of Network.Trips when the order returned.
@@ -35,7 +36,11 @@ func (m *measurement) countHotRow(ctx context.Context) (committed, declined int)
 	)
 	for range hotCallers {
 		callers.Go(func() {
-			for n := taken.Add(1); n <= hotOrders && ctx.Err() == nil; n = taken.Add(1) {
+			for {
+				n := taken.Add(1)
+				if n > hotOrders || ctx.Err() != nil {
+					return
+				}
 				order := m.nextOrder().withoutPauses() // During a pause, the traffic of other orders would be counted.
 				order.Declined = n%hotDeclineEvery == 0
 				err := m.place(ctx, order, 0)

@@ -118,7 +118,8 @@ func (m *measurement) takeTurn(ctx context.Context) error {
 	first := m.last.Load()
 	err := m.costs.during(func() error {
 		length := max(m.Duration/time.Duration(m.Turns), time.Nanosecond)
-		m.tally.start(min(m.Warmup, 2*m.tally.meanLatency()), length)
+		rampUp := min(m.Warmup, 2*m.tally.meanLatency())
+		m.tally.start(rampUp, length)
 		m.drive(ctx, m.tally.until)
 		return m.settle(ctx)
 	})
@@ -161,8 +162,11 @@ func (m *measurement) drive(ctx context.Context, until time.Time) {
 				if m.Rate > 0 {
 					due = start.Add(time.Duration(n) * time.Second / time.Duration(m.Rate))
 				}
-				over := n >= owed && !(now.Before(until) && due.Before(until))
-				if over || sleep.For(ctx, due.Sub(now)) != nil {
+				inTime := now.Before(until) && due.Before(until)
+				if n >= owed && !inTime {
+					return
+				}
+				if sleep.For(ctx, due.Sub(now)) != nil {
 					return
 				}
 				_ = m.place(ctx, m.nextOrder(), max(now.Sub(due), 0)) // place records the error in the tally

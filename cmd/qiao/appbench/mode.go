@@ -46,16 +46,44 @@ type Service struct {
 // field names the workloads on which the option matters.
 func Modes(cfg *client.Config) []Mode {
 	return []Mode{
-		{Name: "none", About: "no coordinator: local transactions only", Baseline: true, Open: openPlain},
-		{Name: "floor", About: "no coordinator, but AT's extra SQL (row images, undo records) written by hand", Baseline: true, Open: openFloor},
-		{Name: "at", About: "AT with default settings", holdsRows: true, Open: withDataSource(cfg, func(*datasource.Config, *Workload) {})},
-		{Name: "at-counter", About: "AT with the hot columns declared as counters", Only: []string{"hot-counter", "flash-sale", "hot-last", "hot-autocommit", "shop"},
-			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.Counters = w.counters[0] })},
-		{Name: "at-maxconns", About: "AT with MaxConns in place of SetMaxOpenConns", Only: []string{"small-pool", "small-pool-tx"}, holdsRows: true,
-			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.MaxConns, w.MaxOpenConns = w.MaxOpenConns, 0 })},
-		{Name: "xa", About: "XA with default settings; not on SQLite", holdsRows: true,
-			Open: withDataSource(cfg, func(c *datasource.Config, _ *Workload) { c.Mode = datasource.XA })},
-		{Name: "tcc", About: "fenced TCC: try makes the change, cancel reverses it", Open: withClient(cfg, openTCC)},
+		{
+			Name: "none", About: "no coordinator: local transactions only",
+			Baseline: true,
+			Open:     openPlain,
+		},
+		{
+			Name: "floor", About: "no coordinator, but AT's extra SQL (row images, undo records) written by hand",
+			Baseline: true,
+			Open:     openFloor,
+		},
+		{
+			Name: "at", About: "AT with default settings",
+			holdsRows: true,
+			Open:      withDataSource(cfg, func(*datasource.Config, *Workload) {}),
+		},
+		{
+			Name: "at-counter", About: "AT with the hot columns declared as counters",
+			Only: []string{"hot-counter", "flash-sale", "hot-last", "hot-autocommit", "shop"},
+			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.Counters = w.counters[0] }),
+		},
+		{
+			Name: "at-maxconns", About: "AT with MaxConns in place of SetMaxOpenConns",
+			Only:      []string{"small-pool", "small-pool-tx"},
+			holdsRows: true,
+			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) {
+				c.MaxConns = w.MaxOpenConns
+				w.MaxOpenConns = 0
+			}),
+		},
+		{
+			Name: "xa", About: "XA with default settings; not on SQLite",
+			holdsRows: true,
+			Open:      withDataSource(cfg, func(c *datasource.Config, _ *Workload) { c.Mode = datasource.XA }),
+		},
+		{
+			Name: "tcc", About: "fenced TCC: try makes the change, cancel reverses it",
+			Open: withClient(cfg, openTCC),
+		},
 	}
 }
 
@@ -86,9 +114,9 @@ func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Work
 				// When traffic is counted, dsn is only the name of a registered pgx configuration, so the resource id
 				// is derived from the real DSN.
 				source.ResourceID, err = datasource.PostgreSQLResourceID(s.DSN[database])
-			}
-			if err != nil {
-				return nil, err
+				if err != nil {
+					return nil, err
+				}
 			}
 			return datasource.Open(ctx, c.RM(), source)
 		})

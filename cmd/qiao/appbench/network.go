@@ -47,11 +47,11 @@ func (n *Network) SetDelay(delay time.Duration) time.Duration {
 // requests were sent further apart than the delay.
 func (n *Network) Trips() int { return n.advance(0) }
 
-// advance raises the logical clock to at least to, and returns its value.
-func (n *Network) advance(to int) int {
+// advance raises the logical clock to at least trips, and returns its value.
+func (n *Network) advance(trips int) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.trips = max(n.trips, to)
+	n.trips = max(n.trips, trips)
 	return n.trips
 }
 
@@ -131,7 +131,13 @@ func (n *Network) serve(client net.Conn, network, address string) {
 	if err != nil {
 		return
 	}
-	defer n.afterClose(func() { _, _ = client.Close(), server.Close() })()
+	unregister := n.afterClose(func() {
+		_ = client.Close()
+		_ = server.Close()
+	})
+	defer unregister()
+
+	// Forward the requests immediately.
 	n.running.Go(func() {
 		defer server.Close()
 		readAll(client, func(data []byte) {

@@ -105,11 +105,16 @@ func scanRow(rows *sql.Rows, err error) ([]any, error) {
 	defer rows.Close()
 	columns, err := rows.Columns()
 	values := make([]any, len(columns))
+	if err != nil {
+		return values, errors.Join(err, rows.Err())
+	}
 	for i := range values {
 		values[i] = new(any)
 	}
-	for err == nil && rows.Next() {
-		err = rows.Scan(values...)
+	for rows.Next() {
+		if err = rows.Scan(values...); err != nil {
+			break
+		}
 	}
 	return values, errors.Join(err, rows.Err())
 }

@@ -93,9 +93,14 @@ func (r Report) Err() error {
 // Markdown formats the report as a Markdown table, followed by a list of failures and other problems. The columns are
 // padded, so that the table is also readable in a terminal.
 func (r Report) Markdown() string {
-	rows := [][]string{{"workload", "mode", "orders/s", "ratio", "p50 ms", "p99 ms", "CPU ms",
-		"allocs", "DB CPU ms", "DB ratio", "statements", "prepares", "bytes",
-		"trips", "holding row", "first order", "hot commit", "hot decline", "committed", "declined", "failed", "books"}}
+	rows := [][]string{{
+		"workload", "mode",
+		"orders/s", "ratio", "p50 ms", "p99 ms",
+		"CPU ms", "allocs", "DB CPU ms", "DB ratio",
+		"statements", "prepares", "bytes",
+		"trips", "holding row", "first order", "hot commit", "hot decline",
+		"committed", "declined", "failed", "books",
+	}}
 	var notes strings.Builder
 	for _, x := range r.Results {
 		note := func(text string) { fmt.Fprintf(&notes, "- %s, %s: %s\n", x.Workload, x.Mode, text) }
@@ -110,11 +115,14 @@ func (r Report) Markdown() string {
 		if x.UndoLeft > 0 {
 			note(fmt.Sprintf("%d undo records were left", x.UndoLeft))
 		}
-		rows = append(rows, []string{x.Workload, x.Mode, figure(&x.Rate, 0), figure(x.Ratio, 2), figure(x.P50, 1),
-			figure(x.P99, 1), figure(x.CPU, 2), figure(x.Allocations, 0), figure(x.DatabaseCPU, 2), figure(x.DatabaseRatio, 2),
+		rows = append(rows, []string{
+			x.Workload, x.Mode,
+			figure(&x.Rate, 0), figure(x.Ratio, 2), figure(x.P50, 1), figure(x.P99, 1),
+			figure(x.CPU, 2), figure(x.Allocations, 0), figure(x.DatabaseCPU, 2), figure(x.DatabaseRatio, 2),
 			figure(x.Statements, 1), figure(x.Prepares, 1), figure(x.Bytes, 0),
 			count(x.Trips.Order), count(x.Trips.Holding), count(x.Trips.First), count(x.Trips.HotCommitted), count(x.Trips.HotDeclined),
-			strconv.Itoa(x.Committed), strconv.Itoa(x.Declined), strconv.Itoa(x.Failed), books})
+			strconv.Itoa(x.Committed), strconv.Itoa(x.Declined), strconv.Itoa(x.Failed), books,
+		})
 	}
 	for _, text := range r.Skipped {
 		fmt.Fprintf(&notes, "- skipped %s\n", text)
@@ -152,9 +160,11 @@ func markdownTable(rows [][]string) string {
 			continue
 		}
 		width = max(width, len(heading))
-		format, end := "| %*s ", ":"
+		format := "| %*s "
+		end := ":" // in Markdown, a colon at the end of the rule aligns the column to the right
 		if column < 2 {
-			format, end = "| %-*s ", "-"
+			format = "| %-*s "
+			end = "-"
 		}
 		rule += "|" + strings.Repeat("-", width+1) + end
 		for i, row := range rows {

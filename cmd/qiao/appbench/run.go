@@ -49,9 +49,11 @@ func Run(ctx context.Context, o Options) (report Report, err error) {
 	if err != nil {
 		return report, err
 	}
-	defer o.watchInterrupt(ctx)()
+	stopWatching := o.watchInterrupt(ctx)
+	defer stopWatching()
+
 	for _, w := range o.Workloads {
-		var reference Result
+		var reference Result // the result of the first mode, to which the ratios refer
 		for _, modes := range o.groups(w) {
 			results, err := o.measure(ctx, w, modes, database, &report)
 			if err != nil {
@@ -88,7 +90,8 @@ func (o Options) databaseClock(ctx context.Context) cpuClock {
 // groups returns the modes that apply to a workload, in groups that are measured together. If the modes take turns,
 // they form a single group. Otherwise each mode is a group by itself.
 func (o Options) groups(w Workload) [][]Mode {
-	modes := slices.DeleteFunc(slices.Clone(o.Modes), func(m Mode) bool { return m.Only != nil && !slices.Contains(m.Only, w.Name) })
+	doesNotApply := func(m Mode) bool { return m.Only != nil && !slices.Contains(m.Only, w.Name) }
+	modes := slices.DeleteFunc(slices.Clone(o.Modes), doesNotApply)
 	if o.Turns > 1 {
 		return [][]Mode{modes}
 	}
@@ -102,25 +105,31 @@ func (o Options) measure(ctx context.Context, w Workload, modes []Mode, database
 	for _, mode := range modes {
 		m := o.newMeasurement(w, mode, database)
 		defer func() { err = errors.Join(err, m.do(ctx, (*measurement).close)) }()
-		switch err := m.do(ctx, (*measurement).open); {
-		case errors.Is(err, errors.ErrUnsupported):
-			report.skip(mode.Name + ": " + errors.Unwrap(err).Error())
-		case err != nil:
-			return nil, err
-		default:
-			open = append(open, m)
+		openErr := m.do(ctx, (*measurement).open)
+		if errors.Is(openErr, errors.ErrUnsupported) {
+			report.skip(mode.Name + ": " + errors.Unwrap(openErr).Error())
+			continue
 		}
+		if openErr != nil {
+			return nil, openErr
+		}
+		open = append(open, m)
 	}
-	steps := []step{(*measurement).warmUp}
-	steps = append(steps, slices.Repeat([]step{(*measurement).takeTurn}, o.Turns)...)
-	steps = append(steps, (*measurement).conclude)
-	for _, step := range steps {
+
+	// All measurements finish one stage before the next stage begins. This makes the modes take turns.
+	stages := []step{(*measurement).warmUp}
+	for range o.Turns {
+		stages = append(stages, (*measurement).takeTurn)
+	}
+	stages = append(stages, (*measurement).conclude)
+	for _, stage := range stages {
 		for _, m := range open {
-			if err := m.do(ctx, step); err != nil {
+			if err := m.do(ctx, stage); err != nil {
 				return nil, err
 			}
 		}
 	}
+
 	for _, m := range open {
 		results = append(results, m.result)
 	}

@@ -27,11 +27,24 @@ type sale struct {
 func (s sale) workload(name, about string) Workload {
 	const columns = "id BIGINT PRIMARY KEY, item BIGINT NOT NULL"
 	return Workload{
-		Name: name, About: about, Callers: defaultCallers, MaxOpenConns: s.pool, generate: s.order, counters: [2]string{"stock.n"},
-		hotRow: s.items == 1 && s.declines,
-		tables: []table{counters("stock", s.items), {1, "orders", columns, 0, nil}, {0, "shipments", columns, 0, nil}},
+		Name:         name,
+		About:        about,
+		Callers:      defaultCallers,
+		MaxOpenConns: s.pool,
+		generate:     s.order,
+		counters:     [2]string{"stock.n"},
+		hotRow:       s.items == 1 && s.declines,
+		tables: []table{
+			counters("stock", s.items),
+			{database: 1, name: "orders", columns: columns},
+			{database: 0, name: "shipments", columns: columns},
+		},
 		// The sums are weighted by id, so that a change to the wrong row is detected.
-		accounts: []account{{0, "stock", "n * id"}, {1, "orders", "id"}, {0, "shipments", "id"}},
+		accounts: []account{
+			{database: 0, table: "stock", term: "n * id"},
+			{database: 1, table: "orders", term: "id"},
+			{database: 0, table: "shipments", term: "id"},
+		},
 	}
 }
 
@@ -39,7 +52,8 @@ func (s sale) order(id int64, random *rand.Rand) Order {
 	item := 1 + random.Int64N(s.items)
 	o := Order{Declined: s.declines && id%10 == 0, amounts: []int64{-item, id, 0}}
 	add := func(database int, statement Statement, pause time.Duration) {
-		o.Steps = append(o.Steps, Step{database, []Statement{statement}, s.autocommit, pause})
+		step := Step{Database: database, Statements: []Statement{statement}, Autocommit: s.autocommit, Pause: pause}
+		o.Steps = append(o.Steps, step)
 	}
 	insert := rowOf("orders", "id = ?", id).insert("id, item", item)
 	if s.takesLast {
@@ -62,8 +76,13 @@ func takeItem(item int64) Statement {
 
 // counters returns a table in the first database whose rows have an id and a large initial count n.
 func counters(name string, rows int64) table {
-	return table{0, name, "id BIGINT PRIMARY KEY, n BIGINT NOT NULL", rows,
-		func(i int64) string { return fmt.Sprintf("%d, 1000000000", i+1) }}
+	return table{
+		database: 0,
+		name:     name,
+		columns:  "id BIGINT PRIMARY KEY, n BIGINT NOT NULL",
+		rows:     rows,
+		values:   func(i int64) string { return fmt.Sprintf("%d, 1000000000", i+1) },
+	}
 }
 
 // twoRows returns a workload in which every order updates the same two rows. All orders lock the rows in the same
@@ -74,7 +93,7 @@ func twoRows() Workload {
 	return Workload{
 		Name: "two-rows", About: "4 callers update the same 2 rows in one local transaction, 10 % declined", Callers: 4, hotRow: true,
 		tables:   []table{counters("stock", 1), counters("tally", 1)},
-		accounts: []account{{0, "stock", "n"}, {0, "tally", "n"}},
+		accounts: []account{{database: 0, table: "stock", term: "n"}, {database: 0, table: "tally", term: "n"}},
 		generate: func(id int64, _ *rand.Rand) Order {
 			return Order{Steps: steps, Declined: id%10 == 0, amounts: []int64{-1, 1}}
 		},

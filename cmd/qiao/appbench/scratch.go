@@ -50,12 +50,13 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 	if err := s.exec(ctx, create, "the benchmark works only in what it creates, so its user needs GRANT "+grant); err != nil {
 		return "", nil, err
 	}
-	return dsn, func() error {
+	drop = func() error {
 		if err := s.exec(ctx, remove, "drop it yourself"); err != nil {
 			return fmt.Errorf("%s is left behind: %w", name, err)
 		}
 		return nil
-	}, nil
+	}
+	return dsn, drop, nil
 }
 
 // exec runs an administrative statement on a new connection. If the statement fails, the advice in remedy is appended
@@ -112,13 +113,18 @@ func (p Pools) populate(ctx context.Context, tables []table) error {
 // create creates the table, and inserts its initial rows in batches.
 func (t table) create(ctx context.Context, db *sql.DB) error {
 	const batch = 2000
-	_, err := db.ExecContext(ctx, "CREATE TABLE "+t.name+" ("+t.columns+")")
-	for first := int64(0); first < t.rows && err == nil; first += batch {
+	if _, err := db.ExecContext(ctx, "CREATE TABLE "+t.name+" ("+t.columns+")"); err != nil {
+		return err
+	}
+	for first := int64(0); first < t.rows; first += batch {
 		var rows []string
 		for i := first; i < min(first+batch, t.rows); i++ {
 			rows = append(rows, t.values(i))
 		}
-		_, err = db.ExecContext(ctx, "INSERT INTO "+t.name+" VALUES ("+strings.Join(rows, "), (")+")")
+		insert := "INSERT INTO " + t.name + " VALUES (" + strings.Join(rows, "), (") + ")"
+		if _, err := db.ExecContext(ctx, insert); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }

@@ -39,9 +39,12 @@ func shop() Workload {
 func shopOrder(id int64, random *rand.Rand) Order {
 	var goods []Statement
 	var sold, total int64
-	for _, item := range []int64{2 + random.Int64N(shopItems-1), 1} { // all orders lock items in descending sequence
+	const bestSeller = 1
+	otherItem := 2 + random.Int64N(shopItems-1)
+	for _, item := range []int64{otherItem, bestSeller} { // all orders lock items in descending sequence
 		n := 1 + random.Int64N(3)
-		sold, total = sold+n*item, total+n*price(item)
+		sold += n * item // weighted by the item's id, like the accounts
+		total += n * price(item)
 		// Update the stock before inserting the order line. Otherwise, in InnoDB, the line's foreign key takes a shared
 		// lock on the stock row first, and even plain SQL deadlocks.
 		goods = append(goods,

@@ -90,7 +90,8 @@ func (t *tally) finish() {
 	slices.SortStableFunc(r.Failures, func(a, b Failure) int { return b.Count - a.Count })
 	if n := len(t.latencies); n > 0 {
 		slices.Sort(t.latencies)
-		r.P50, r.P99 = new(milliseconds(t.latencies[n/2])), new(milliseconds(t.latencies[n*99/100]))
+		r.P50 = new(milliseconds(t.latencies[n/2]))
+		r.P99 = new(milliseconds(t.latencies[n*99/100]))
 	}
 }
 
@@ -102,17 +103,26 @@ func causeOf(err error) string {
 	if f, ok := errors.AsType[*Failure](err); ok {
 		return f.Cause
 	}
-	const sqliteBusy = 5
+	const (
+		mysqlDeadlock              = 1213
+		mysqlLockWaitTimeout       = 1205
+		mysqlTooManyConnections    = 1040
+		postgresDeadlock           = "40P01"
+		postgresLockNotAvailable   = "55P03"
+		postgresTooManyConnections = "53300"
+		sqliteBusy                 = 5
+		sqlitePrimaryCodeMask      = 0xff // an extended result code has its primary code in the low byte
+	)
 	number := sqlerr.MySQLNumber(err)
 	state := sqlerr.SQLState(err)
 	switch {
 	case errors.Is(err, ErrDeclined):
 		return "rollback error"
-	case number == 1213, state == "40P01":
+	case number == mysqlDeadlock, state == postgresDeadlock:
 		return "database deadlock"
-	case number == 1205, state == "55P03", sqlerr.SQLiteCode(err)&0xff == sqliteBusy:
+	case number == mysqlLockWaitTimeout, state == postgresLockNotAvailable, sqlerr.SQLiteCode(err)&sqlitePrimaryCodeMask == sqliteBusy:
 		return "database lock wait"
-	case number == 1040, state == "53300":
+	case number == mysqlTooManyConnections, state == postgresTooManyConnections:
 		return "too many connections"
 	case errors.Is(err, tm.ErrDeadlock):
 		return "global deadlock"

@@ -29,16 +29,20 @@ func openTCC(ctx context.Context, c *client.Client, s Setup) (Service, error) {
 	var actions [2]*tcc.Handle[stepID]
 	for i, db := range p.DB {
 		f, err := createFence(ctx, db, s.Driver)
-		if err == nil {
-			actions[i], err = tcc.Register(ctx, c.RM(), fence.Guard(f, stepAction(p, s.Workload)))
+		if err != nil {
+			return Service{}, errors.Join(err, p.Close())
 		}
+		actions[i], err = tcc.Register(ctx, c.RM(), fence.Guard(f, stepAction(p, s.Workload)))
 		if err != nil {
 			return Service{}, errors.Join(err, p.Close())
 		}
 	}
-	return Service{Close: p.Close, Place: func(ctx context.Context, o Order) error {
-		return o.each(ctx, func(i int, s Step) error { return actions[s.Database].Try(ctx, stepID{o.ID, i}) })
-	}}, nil
+	place := func(ctx context.Context, o Order) error {
+		return o.each(ctx, func(i int, step Step) error {
+			return actions[step.Database].Try(ctx, stepID{Order: o.ID, Step: i})
+		})
+	}
+	return Service{Place: place, Close: p.Close}, nil
 }
 
 func createFence(ctx context.Context, db *sql.DB, driver string) (*fence.Fence, error) {

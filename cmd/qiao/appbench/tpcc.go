@@ -81,8 +81,14 @@ func pickBuyer(random *rand.Rand) buyer {
 	w := 1 + random.Int64N(warehouses)
 	d := 1 + random.Int64N(districts)
 	c := skewed(random, 31, customers)
-	return buyer{w, d, c, rowOf("warehouse", "w_id = ?", w), rowOf("district", "d_w_id = ? AND d_id = ?", w, d),
-		rowOf("customer", "c_w_id = ? AND c_d_id = ? AND c_id = ?", w, d, c)}
+	return buyer{
+		w:         w,
+		d:         d,
+		c:         c,
+		warehouse: rowOf("warehouse", "w_id = ?", w),
+		district:  rowOf("district", "d_w_id = ? AND d_id = ?", w, d),
+		customer:  rowOf("customer", "c_w_id = ? AND c_d_id = ? AND c_id = ?", w, d, c),
+	}
 }
 
 // takeStock is the SET clause that takes a quantity from the stock, and returnStock is its inverse. A quantity that

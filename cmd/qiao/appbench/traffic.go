@@ -23,8 +23,11 @@ func (t *traffic) watch(s Server) (dsn string, release func(), err error) {
 		return s.DSN, func() {}, nil
 	case "mysql":
 		cfg, err := mysql.ParseDSN(s.DSN)
-		if err != nil || cfg.TLS != nil || strings.Contains(s.DSN, "compress=true") {
+		if err != nil {
 			return s.DSN, func() {}, err
+		}
+		if cfg.TLS != nil || strings.Contains(s.DSN, "compress=true") {
+			return s.DSN, func() {}, nil
 		}
 		count = t.countMySQL
 	}
@@ -46,8 +49,16 @@ func (c countedConn) Write(data []byte) (int, error) {
 // countMySQL counts one MySQL packet. The counts match the server's status variables Questions, Com_stmt_prepare and
 // Bytes_received, except that COM_QUIT is not counted as a statement.
 func (t *traffic) countMySQL(packet []byte) {
-	const sequence, command = 3, 4
-	const query, prepare, execute = 0x03, 0x16, 0x17
+	// A packet has three bytes of length, a sequence number, and then the command.
+	const (
+		sequence = 3
+		command  = 4
+	)
+	const (
+		query   = 0x03
+		prepare = 0x16
+		execute = 0x17
+	)
 	t.bytes.Add(int64(len(packet)))
 	if len(packet) <= command || packet[sequence] != 0 { // a login packet, or the continuation of a command
 		return
@@ -62,8 +73,16 @@ func (t *traffic) countMySQL(packet []byte) {
 	}
 }
 
+// countPostgreSQL counts a series of PostgreSQL messages. Each message has a type byte, followed by four bytes with the
+// length of the rest of the message, including those four bytes.
 func (t *traffic) countPostgreSQL(messages []byte) {
-	const header, startup, query, parse, execute = 5, 0, 'Q', 'P', 'E'
+	const header = 5
+	const (
+		startup = 0 // the startup message has no type byte, and begins with the high byte of its length
+		query   = 'Q'
+		parse   = 'P'
+		execute = 'E'
+	)
 	t.bytes.Add(int64(len(messages)))
 	for len(messages) >= header && messages[0] != startup {
 		end := min(1+int(binary.BigEndian.Uint32(messages[1:])), len(messages))

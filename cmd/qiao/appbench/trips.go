@@ -52,7 +52,8 @@ func (m *measurement) countAlone(ctx context.Context) (trips Trips) {
 	for i := 0; i < countedOrders && ctx.Err() == nil; i++ {
 		hold := &rowHold{network: m.Network}
 		began := m.Network.Trips()
-		if m.place(context.WithValue(ctx, rowHoldKey{}, hold), m.nextOrder(), 0) != nil {
+		orderCtx := context.WithValue(ctx, rowHoldKey{}, hold)
+		if err := m.place(orderCtx, m.nextOrder(), 0); err != nil {
 			continue
 		}
 		ended := m.Network.Trips()
@@ -89,7 +90,8 @@ func rowHoldOf(ctx context.Context) *rowHold {
 
 func (h *rowHold) beforeStatement(s Statement) {
 	if h != nil && !h.locked && s.isUpdate() {
-		h.locked, h.from = true, h.network.Trips()
+		h.locked = true
+		h.from = h.network.Trips()
 	}
 }
 

@@ -61,7 +61,13 @@ func (c *caller) run(ctx context.Context, start time.Time) error {
 	if c.o.Rate == 0 { // Run for the full duration, even if this goroutine was scheduled late.
 		until = time.Now().Add(c.o.Duration)
 	}
-	for begin := c.next(ctx, start); begin.Before(until) && time.Now().Before(until) && ctx.Err() == nil; begin = c.next(ctx, start) {
+	for {
+		begin := c.next(ctx, start)
+		hasTimeLeft := begin.Before(until) && time.Now().Before(until)
+		if !hasTimeLeft || ctx.Err() != nil {
+			return nil
+		}
+
 		committed, err := c.transaction(ctx)
 		switch {
 		case committed:
@@ -82,7 +88,6 @@ func (c *caller) run(ctx context.Context, start time.Time) error {
 			}
 		}
 	}
-	return nil
 }
 
 // errNotBegun means that the server refused to begin a transaction.

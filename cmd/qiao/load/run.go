@@ -87,14 +87,16 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 		}
 	}
 	r.TxPerS = float64(r.Committed) / loaded.Sub(start).Seconds()
-	if figuresErr == nil {
-		var after serverFigures
-		after, figuresErr = scrapeAll(ctx, o)
-		if figuresErr == nil {
-			r.setServerFigures(before, after)
-		}
+	if figuresErr != nil {
+		r.serverFiguresMissing = figuresErr
+		return r, drainErr
 	}
-	r.serverFiguresMissing = figuresErr
+	after, figuresErr := scrapeAll(ctx, o)
+	if figuresErr != nil {
+		r.serverFiguresMissing = figuresErr
+		return r, drainErr
+	}
+	r.setServerFigures(before, after)
 	return r, drainErr
 }
 
@@ -126,8 +128,9 @@ func call(ctx context.Context, o Options, conns []*rpc.Conn, counts *tally, star
 	failures := make([]error, o.Concurrency)
 	var running sync.WaitGroup
 	for i := range o.Concurrency {
+		connIndex := i % len(conns)
 		c := &caller{
-			o: o, conn: conns[i%len(conns)], target: targets[i%len(conns)%len(targets)], counts: counts, nextRow: &nextRow, arrived: &arrived,
+			o: o, conn: conns[connIndex], target: targets[connIndex%len(targets)], counts: counts, nextRow: &nextRow, arrived: &arrived,
 			random: rand.New(rand.NewPCG(uint64(i), 0)),
 		}
 		running.Go(func() {

@@ -46,9 +46,11 @@ func (n *tally) backlog() int64 { return max(0, int64(n.expected.Load())-int64(n
 // connect opens a connection and registers it as both a transaction manager and a resource manager.
 func connect(ctx context.Context, o Options, target string, counts *tally) (*rpc.Conn, error) {
 	nc, err := o.dial(ctx, target)
-	if insecure := new(certs.Error); errors.As(err, &insecure) {
+	var tlsErr *certs.Error
+	if errors.As(err, &tlsErr) {
 		return nil, fmt.Errorf("connect: %w", err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, fmt.Errorf("connect: %w; is a server running there?", err)
 	}
 	conn := rpc.New(nc, rpc.Options{WriteIdle: heartbeat, Handler: counts.handle})

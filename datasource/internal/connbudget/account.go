@@ -98,10 +98,11 @@ type Tracker struct{ holder holder }
 
 // Track returns a Tracker for a set of idle connections. count must return their number, and closeAll must close them.
 func (a *Account) Track(count func() int, closeAll func()) *Tracker {
-	return &Tracker{holder{account: a, closeIdle: closeAll, count: func() (open, idle int) {
+	countConnections := func() (open, idle int) {
 		n := count()
-		return n, n
-	}}}
+		return n, n // every tracked connection is idle
+	}
+	return &Tracker{holder{account: a, closeIdle: closeAll, count: countConnections}}
 }
 
 // Added must be called after each addition to the idle connections. If the budget is then exceeded, it closes idle
@@ -130,8 +131,13 @@ const (
 // error.
 func (a *Account) Displace(ctx context.Context, connect func() error) error {
 	err := connect()
-	for began := time.Now(); sqlerr.TooManyConnections(err) && a.server.crowded() && time.Since(began) < closeLag; {
-		if time.Since(a.server.clear(a)) > closeLag || sleep.For(ctx, retryInterval) != nil {
+	began := time.Now()
+	for sqlerr.TooManyConnections(err) && a.server.crowded() && time.Since(began) < closeLag {
+		lastClosedAt := a.server.clear(a)
+		if time.Since(lastClosedAt) > closeLag {
+			break // no connection was closed recently, so waiting would not make room
+		}
+		if sleep.For(ctx, retryInterval) != nil {
 			break
 		}
 		err = connect()

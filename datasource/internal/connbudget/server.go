@@ -159,12 +159,18 @@ func (s *server) tryAdmit(h *holder, began time.Time) (admitted bool, victim *ho
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	u := s.usage(h.account)
-	if s.crowded() && u.total >= s.limit() && u.ofOthers > 0 {
-		stalled := min(time.Since(began), time.Since(s.roomAt)) >= stallAfter
-		if u.oldestIdle != nil || !stalled {
+	// An account never waits if all connections are its own.
+	mustWait := s.crowded() && u.total >= s.limit() && u.ofOthers > 0
+	if mustWait {
+		if u.oldestIdle != nil {
 			return false, u.oldestIdle
 		}
-		s.raisedLimit, s.raisedUntil = u.total+1, time.Now().Add(raiseFor)
+		if stalledFor := min(time.Since(began), time.Since(s.roomAt)); stalledFor < stallAfter {
+			return false, nil
+		}
+		// The wait has stalled, so admit one connection above the limit.
+		s.raisedLimit = u.total + 1
+		s.raisedUntil = time.Now().Add(raiseFor)
 	} else {
 		s.roomAt = time.Now()
 	}

@@ -22,7 +22,10 @@ func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) 
 			continue
 		}
 		change, err := signedAmount(d, given)
-		if err != nil || change == 0 || !declarable(t.Schema, t.Name, d.Column) {
+		if err != nil || change == 0 { // the direction of the change is unknown
+			return ""
+		}
+		if !declarable(t.Schema, t.Name, d.Column) {
 			return ""
 		}
 		declared.Counters = append(declared.Counters, d.Column)
@@ -52,5 +55,6 @@ func Declaration(t *schema.Table) string {
 
 // declarable reports whether the names can be written in Config.Counters, whose syntax has no quoting.
 func declarable(names ...string) bool {
-	return !strings.ContainsFunc(strings.Join(names, ""), func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(".,;\"`", c) })
+	isReserved := func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(".,;\"`", c) }
+	return !strings.ContainsFunc(strings.Join(names, ""), isReserved)
 }

@@ -30,12 +30,15 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 	case st.Limit.SQL != "" && st.OrderBy.SQL != "":
 		return "its ORDER BY and LIMIT may choose rows by pending debits"
 	}
+
+	// Each assignment must set a timestamp or debit a counter. deltas is consumed in the order of the assignments.
 	deltas := st.Deltas
 	for _, column := range st.Set {
 		if IsTimestamp(t, column) {
 			continue
 		}
-		if !isCounter(t, column) || len(deltas) == 0 || !strings.EqualFold(deltas[0].Column, column) {
+		hasDelta := len(deltas) > 0 && strings.EqualFold(deltas[0].Column, column)
+		if !isCounter(t, column) || !hasDelta {
 			return "it also assigns " + column
 		}
 		amount, err := signedAmount(deltas[0], given)
@@ -47,6 +50,9 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 		}
 		deltas = deltas[1:]
 	}
+
+	// The WHERE clause must stay true if another transaction rolls its debit back. Mirror swaps the bounds of "up"
+	// counters, so that only Lower holds safe bounds.
 	for _, c := range st.Conditions {
 		for _, name := range slices.Concat(c.Mirror(t.Rising).Upper, c.Other) {
 			if rises(t, name) {
@@ -76,22 +82,27 @@ func Threshold(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Valu
 	hasCounter := func(names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return isCounter(t, name) })
 	}
-	limits, unexplained := 0, 0
+	limits := 0     // conditions that test whether a counter has reached a limit
+	otherTests := 0 // conditions that test a counter in any other way
 	for _, c := range st.Conditions {
 		c = c.Mirror(t.Rising)
 		switch {
 		case hasCounter(c.Lower) || hasCounter(c.Other):
-			unexplained++
+			otherTests++
 		case hasCounter(c.Upper):
 			limits++
 		}
 	}
+
+	// For a falling counter, n = 0 is a limit too. The loop above has counted it among the other tests.
 	for _, e := range st.Equalities {
-		if isCounter(t, e.Column) && !rises(t, e.Column) && len(e.Values) == 1 && given(e.Values[0]) == "0" {
-			limits, unexplained = limits+1, unexplained-1
+		falls := isCounter(t, e.Column) && !rises(t, e.Column)
+		if falls && len(e.Values) == 1 && given(e.Values[0]) == "0" {
+			limits++
+			otherTests--
 		}
 	}
-	return t.Unshared == "" && limits > 0 && unexplained == 0
+	return t.Unshared == "" && limits > 0 && otherTests == 0
 }
 
 // Group returns the name of the lock group for a table's debits. Only transactions in the same group may share a row.
@@ -119,6 +130,12 @@ func isCounter(t *schema.Table, column string) bool {
 // such columns too.
 func IsTimestamp(t *schema.Table, column string) bool {
 	c, found := t.Column(column)
-	return found && !isCounter(t, column) && !t.IsUnique(column) && (c.OnUpdate || c.Stamped || rowdiff.IsUpdateTime(column) ||
-		strings.Contains(c.DatabaseType, "time") && rowdiff.IsUpdateTime(column+"_at"))
+	if !found || isCounter(t, column) || t.IsUnique(column) {
+		return false
+	}
+	if c.OnUpdate || c.Stamped || rowdiff.IsUpdateTime(column) {
+		return true
+	}
+	// If the column has a time type, its name may lack the suffix, as in "updated".
+	return strings.Contains(c.DatabaseType, "time") && rowdiff.IsUpdateTime(column+"_at")
 }

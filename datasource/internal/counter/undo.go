@@ -16,23 +16,28 @@ import (
 // undo.Debit.
 func Mark(t *schema.Table, e *undo.Entry) bool {
 	after, err := image.Matching(t, e.After, e.Before)
-	if err != nil || e.Extension != "" {
+	if err != nil {
 		return false
 	}
+	if e.Extension != "" {
+		return false
+	}
+
 	rows := make([]image.Row, len(after.Rows))
 	for i, before := range e.Before.Rows {
 		rows[i] = slices.Clone(after.Rows[i])
-		for j, now := range rows[i] {
-			f, changed := before.Field(now.Name)
-			if !changed || f.Key {
+		for j, newField := range rows[i] {
+			oldField, changed := before.Field(newField.Name)
+			if !changed || oldField.Key {
 				continue
 			}
-			switch amount, exact := difference(f.Value, now.Value); {
-			case IsTimestamp(t, f.Name):
-				if f.Value != nil {
+			if IsTimestamp(t, oldField.Name) {
+				if oldField.Value != nil {
 					rows[i][j].Value = nil
 				}
-			case !isCounter(t, f.Name) || !exact || amount.Sign() != 0 && (amount.Sign() < 0) != rises(t, f.Name):
+				continue
+			}
+			if !isDebited(t, oldField.Name, oldField.Value, newField.Value) {
 				return false
 			}
 		}
@@ -42,15 +47,29 @@ func Mark(t *schema.Table, e *undo.Entry) bool {
 	return true
 }
 
+// isDebited reports whether column is a counter that has moved in its declared direction, or has kept its value. It
+// reports false unless both values are exact numbers.
+func isDebited(t *schema.Table, column string, before, after any) bool {
+	amount, exact := difference(before, after)
+	if !isCounter(t, column) || !exact {
+		return false
+	}
+	if rises(t, column) {
+		return amount.Sign() <= 0
+	}
+	return amount.Sign() >= 0
+}
+
 // Columns returns the counter columns of a debit, and the timestamp columns that the database does not set by itself.
 func Columns(t *schema.Table, debit undo.Entry) (counters, timestamps []string) {
-	for _, f := range image.Untimed(t, debit.Before).Rows[0] {
-		switch left, _ := debit.After.Rows[0].Field(f.Name); {
-		case f.Key:
-		case f.Value != nil && left.Value != nil:
-			counters = append(counters, f.Name)
-		default:
-			timestamps = append(timestamps, f.Name)
+	for _, before := range image.Untimed(t, debit.Before).Rows[0] {
+		after, _ := debit.After.Rows[0].Field(before.Name)
+		switch {
+		case before.Key: // neither a counter nor a timestamp
+		case before.Value != nil && after.Value != nil:
+			counters = append(counters, before.Name)
+		default: // Mark has left a NULL in one of the images
+			timestamps = append(timestamps, before.Name)
 		}
 	}
 	return counters, timestamps
@@ -67,19 +86,23 @@ func Rebase(t *schema.Table, debit undo.Entry, current image.Image, restoreTimes
 	if err != nil {
 		return debit, err
 	}
+
 	e := debit
-	e.Extension, e.Before.Rows, e.After = "", nil, image.Written(t, current)
+	e.Extension = ""
+	e.Before.Rows = nil
+	e.After = image.Written(t, current)
 	for i, row := range debit.Before.Rows {
 		row = slices.Clone(row)
-		for j, f := range row {
-			now, _ := current.Rows[i].Field(f.Name)
-			switch left, _ := debit.After.Rows[i].Field(f.Name); {
-			case f.Key:
-			case f.Value != nil && left.Value != nil:
-				row[j].Value = refunded(now.Value, f.Value, left.Value)
+		for j, before := range row {
+			now, _ := current.Rows[i].Field(before.Name)
+			after, _ := debit.After.Rows[i].Field(before.Name)
+			switch {
+			case before.Key: // stays as it is
+			case before.Value != nil && after.Value != nil: // a counter
+				row[j].Value = refunded(now.Value, before.Value, after.Value)
 				if row[j].Value == nil {
 					return debit, fmt.Errorf("table %s: the debit of %s from %v to %v cannot be added to its value %v",
-						t.Name, f.Name, f.Value, left.Value, now.Value)
+						t.Name, before.Name, before.Value, after.Value, now.Value)
 				}
 			case !restoreTimestamps:
 				row[j].Value = now.Value

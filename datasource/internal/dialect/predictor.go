@@ -37,9 +37,15 @@ type Literal struct{ Value any }
 // query's order.
 func SelectIntegers(ctx context.Context, s Session, query Statement) (rows [][]any, ordered bool, err error) {
 	rows, err = s.Query(ctx, query.SQL, query.Args...)
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return nil, true, err
 	}
+	if len(rows) == 0 {
+		return nil, true, nil
+	}
+
+	// Build the select list of the UNION's second operand, which returns no rows. A number too large for a TINYINT
+	// widens its column, and NULL leaves the column's type unchanged.
 	const wide = "1000"
 	types := slices.Repeat([]string{"NULL"}, len(rows[0]))
 	for _, row := range rows {
@@ -52,11 +58,13 @@ func SelectIntegers(ctx context.Context, s Session, query Statement) (rows [][]a
 	if !slices.Contains(types, wide) {
 		return rows, true, nil
 	}
+
 	wider := fmt.Sprintf("(%s) UNION ALL (SELECT %s LIMIT 0) LIMIT %d", query.SQL, strings.Join(types, ", "), math.MaxInt32)
 	exact, err := s.Query(ctx, wider, query.Args...)
 	for _, row := range exact {
 		for i, v := range row {
-			if n, _ := Int(v); types[i] == wide && n != 0 && n != 1 {
+			n, _ := Int(v)
+			if types[i] == wide && n != 0 && n != 1 {
 				return exact, false, nil
 			}
 		}

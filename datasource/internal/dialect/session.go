@@ -58,8 +58,11 @@ func Int(v any) (int64, error) { return strconv.ParseInt(Text(v), 10, 64) }
 // QueryText returns the first value of a query, or "" if there is no row.
 func QueryText(ctx context.Context, s Session, query string, args ...any) (string, error) {
 	rows, err := s.Query(ctx, query, args...)
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return "", err
+	}
+	if len(rows) == 0 {
+		return "", nil
 	}
 	return Text(rows[0][0]), nil
 }

@@ -23,13 +23,21 @@ func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, w
 	call := autocommitCall{conn: c, kind: kind, scope: scope, work: work}
 	// Qiao's coordinator delays its response until it grants the rows. Other coordinators respond at once, so they must
 	// be polled.
-	poller := sidepool.Poller{For: "global locks", Wait: scope.Timeout.LimitWait(s.LockWait), Interval: s.LockPoll, Retry: c.lostToOthers}
+	poller := sidepool.Poller{
+		For:      "global locks",
+		Wait:     scope.Timeout.LimitWait(s.LockWait),
+		Interval: s.LockPoll,
+		Retry:    c.lostToOthers,
+	}
 	err := poller.Do(ctx, func(left time.Duration) error { return call.runUntil(ctx, time.Now().Add(left)) })
 	if call.pause != nil {
 		err = call.pause.End(err)
 	}
+
+	// If the wait for a row has failed while the pool is exhausted, point out that the pool may be the cause.
 	if db := s.Watch.DB.Load(); db != nil && rowlock.CanWait(err) {
-		if stats := db.Stats(); stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections {
+		stats := db.Stats()
+		if stats.MaxOpenConnections > 0 && stats.InUse >= stats.MaxOpenConnections {
 			return fmt.Errorf("%w; all %d connections of the pool are in use, and the transaction that has the row may be waiting for one: "+
 				"run no more transactions at once than SetMaxOpenConns allows connections", err, stats.MaxOpenConnections)
 		}
@@ -116,7 +124,9 @@ func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Dur
 
 // startPause begins the wait for the rows in a.takenRows. It sets a.pause and a.poll.
 func (a *autocommitCall) startPause(ctx context.Context) {
-	ctx, a.pause = rowlock.StartPause(ctx, &a.conn.session, poolwatch.Waiter{XID: a.scope.XID}, a.taken.Keys.String(), !a.conn.broken)
+	waiter := poolwatch.Waiter{XID: a.scope.XID}
+	idle := !a.conn.broken
+	ctx, a.pause = rowlock.StartPause(ctx, &a.conn.session, waiter, a.taken.Keys.String(), idle)
 	a.poll = func(next *Tx, wait time.Duration) (bool, error) {
 		err := next.locks.AwaitTaken(ctx, a.taken, wait)
 		return rowlock.CanWait(err) && ctx.Err() == nil, err

@@ -68,41 +68,58 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 		t.locks.ReportFailed(ctx, id)
 		return err
 	}
+
 	t.schema.Forget()
-	var commitErr error
-	last, err := c.source.UndoLog.Insert(ctx, &c.session, undo.Record{XID: xid, BranchID: id, Entries: t.journal.Entries()})
-	if d, ok := c.dialect.(dialect.SessionSwitcher); ok && err == nil {
-		var path string
-		path, err = c.session.ReadPath(ctx)
-		if err == nil {
-			last, err = d.AsOwnRole(ctx, &c.session, path, last)
-		}
-	}
-	if err == nil {
-		err, commitErr = t.commitAfter(ctx, last)
-	}
-	if err == nil && commitErr == nil {
+	undoErr, commitErr := t.writeUndoAndCommit(ctx, xid, id)
+	if undoErr == nil && commitErr == nil {
 		if c.source.LockReads {
 			t.locks.NoteHeld(lockkey.Exclusive(t.journal.Locks.String()))
 		}
 		c.source.UndoLog.Expect(undolog.Key{XID: xid, BranchID: id})
 		return nil
 	}
-	// An error from COMMIT must never match driver.ErrBadConn, because database/sql would then run the statement again.
-	switch undone := t.rollback() == nil && c.caps.RollbackProves; {
-	case c.dialect.Classify(err).Is(dialect.Duplicate):
+
+	// Roll back, and find out whether it is certain that nothing was committed. An error from COMMIT must never match
+	// driver.ErrBadConn, because database/sql would then run the statement again.
+	rollbackErr := t.rollback()
+	provenByRollback := rollbackErr == nil && c.caps.RollbackProves
+	switch {
+	case c.dialect.Classify(undoErr).Is(dialect.Duplicate):
 		err = fmt.Errorf("%w: branch %d of %s was rolled back before it committed", rm.ErrNotActive, id, xid)
-	case err != nil:
-		err = fmt.Errorf("write the undo record of branch %d of %s: %w", id, xid, undolog.Explain(err))
-	case undone || c.dialect.Classify(commitErr).Is(dialect.NotCommitted):
+	case undoErr != nil:
+		err = fmt.Errorf("write the undo record of branch %d of %s: %w", id, xid, undolog.Explain(undoErr))
+	case provenByRollback || c.dialect.Classify(commitErr).Is(dialect.NotCommitted):
 		err = fmt.Errorf("commit the branch %d of %s: %w", id, xid, wrap.NotRepeatable(commitErr))
 	case c.dialect.Classify(commitErr).Is(dialect.ClusterConflict) && c.source.UndoLog.Fence(ctx, undolog.Key{XID: xid, BranchID: id}) == nil:
+		// The conflict alone proves nothing, but the successful fence proves that the commit has had no effect.
 		err = clusterConflict{fmt.Errorf("branch %d of %s has lost to a commit at another node of the database: %w", id, xid, commitErr)}
-	default:
+	default: // the branch may have committed, so it must not be reported as failed
 		return fmt.Errorf("%w: branch %d of %s: %w", wrap.ErrOutcomeUnknown, id, xid, wrap.NotRepeatable(commitErr))
 	}
 	t.locks.ReportFailed(ctx, id)
 	return err
+}
+
+// writeUndoAndCommit inserts the branch's undo record, and then commits. It returns the errors of the two steps
+// separately.
+func (t *Tx) writeUndoAndCommit(ctx context.Context, xid string, branchID int64) (undoErr, commitErr error) {
+	c := t.conn
+	record := undo.Record{XID: xid, BranchID: branchID, Entries: t.journal.Entries()}
+	insert, err := c.source.UndoLog.Insert(ctx, &c.session, record)
+	if err != nil {
+		return err, nil
+	}
+	if switcher, ok := c.dialect.(dialect.SessionSwitcher); ok {
+		path, err := c.session.ReadPath(ctx)
+		if err != nil {
+			return err, nil
+		}
+		insert, err = switcher.AsOwnRole(ctx, &c.session, path, insert)
+		if err != nil {
+			return err, nil
+		}
+	}
+	return t.commitAfter(ctx, insert)
 }
 
 // commitAfter runs the statement last and then commits, in a single round trip if the connection has a pipeline that

@@ -69,8 +69,11 @@ func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 // scope, the text is not parsed and the result is nil.
 func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, error) {
 	scope, err := c.scopeOf(ctx, query)
-	if err != nil || !scope.Protected() {
+	if err != nil {
 		return nil, withPointer(err)
+	}
+	if !scope.Protected() {
+		return nil, nil
 	}
 	if err := c.session.Flush(ctx); err != nil { // poolers keep a prepared statement only after BEGIN
 		return nil, err
@@ -101,8 +104,11 @@ func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Resu
 // nil.
 func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	writes := slices.ContainsFunc(statements, func(r Request) bool { return plan.Writes(r.Parsed) })
-	if err := c.source.Watch.Admit(scope.XID, writes); err != nil || scope.XID == "" || !writes {
+	if err := c.source.Watch.Admit(scope.XID, writes); err != nil {
 		return nil, err
+	}
+	if scope.XID == "" || !writes {
+		return nil, nil
 	}
 	return c.track(scope)
 }
@@ -116,7 +122,10 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 		call.Fetch = fetch
 		result, err = c.dispatch(ctx, scope, call, calls.Unproven)
 	}
-	if c.tx != nil && c.caps.TransactionalSettings && (calls.Set || r.Parsed.Kind == sqlparse.Local && r.Parsed.Savepoint.Verb == 0) {
+
+	// This applies even if the statement has failed.
+	isSessionCommand := r.Parsed.Kind == sqlparse.Local && r.Parsed.Savepoint.Verb == 0 // such as SET
+	if c.tx != nil && c.caps.TransactionalSettings && (calls.Set || isSessionCommand) {
 		// The statement may have changed the session's role or search path. Forget the schema checks, so that the next
 		// write probes its table again. That probe also reads the role and the search path.
 		c.session.DoubtPath()
@@ -143,12 +152,14 @@ func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strate
 			return call, calls, err
 		}
 	}
+
 	if plan.Protected(r.Parsed) || call.LocksReads {
 		call.Args, err = c.positional(ctx, r)
+		if err != nil {
+			return call, calls, err
+		}
 	}
-	if err == nil {
-		calls, err = c.checkCalls(ctx, scope, r.Parsed)
-	}
+	calls, err = c.checkCalls(ctx, scope, r.Parsed)
 	return call, calls, err
 }
 

@@ -48,15 +48,20 @@ func (c *Conn) advise(ctx context.Context, query string, err error) error {
 // addWayOut appends a workaround, such as running under XA, to an error that refuses a statement. It returns err
 // unchanged if err is no refusal or no workaround applies.
 func (c *Conn) addWayOut(ctx context.Context, query string, err error) error {
-	if !sqlerr.IsAny(err, sqlparse.ErrUnsupported, sqlparse.ErrSyntax, plan.ErrPrimaryKeyChanged,
-		meta.ErrNoPrimaryKey, meta.ErrNotATable, image.ErrUnlockable) || isInvalid(err) {
+	refused := sqlerr.IsAny(err, sqlparse.ErrUnsupported, sqlparse.ErrSyntax, plan.ErrPrimaryKeyChanged,
+		meta.ErrNoPrimaryKey, meta.ErrNotATable, image.ErrUnlockable)
+	if !refused || isInvalid(err) {
 		return err
 	}
-	switch scope, _ := c.scope(ctx); {
+
+	scope, _ := c.scope(ctx)
+	userLocksReads := c.source.LockReads && !c.source.PresetReads
+	xaAvailable := c.caps.XA && !c.source.OnlyAT && !userLocksReads
+	switch {
 	case scope.LocksOnly:
 		return fmt.Errorf("the global locks of the statement's rows cannot be checked: %w; "+
 			"or pass a context of datasource.WithoutGlobalLocks: the statement then runs without regard to global locks", err)
-	case c.caps.XA && !c.source.OnlyAT && (!c.source.LockReads || c.source.PresetReads) && !c.session.EndsTransaction(query):
+	case xaAvailable && !c.session.EndsTransaction(query):
 		// XA is no workaround for a statement that ends the transaction, because an XA branch must not do that either.
 		return fmt.Errorf("%w; or run the local transaction under XA, with Config.AlsoXA in datasource.Open and a context of datasource.WithXA "+
 			"(triggers and routines also need its option NoIsolation, and rows that no AT branch changes)", err)
@@ -113,7 +118,10 @@ func (f serializationFailure) As(target any) bool { return errors.As(f.driver, t
 // code that handles the database's own serialization failures.
 func (t *Tx) markSerializationFailure(err error) error {
 	d, ok := t.conn.dialect.(dialect.SnapshotWriter)
-	if !ok || t.state.Implicit() || !t.conn.session.KnowsOfSnapshot() || !errors.Is(err, answer.ErrWrong) {
+	if !ok || t.state.Implicit() {
+		return err
+	}
+	if !t.conn.session.KnowsOfSnapshot() || !errors.Is(err, answer.ErrWrong) {
 		return err
 	}
 	return serializationFailure{err, d.SerializationFailure()}

@@ -70,52 +70,67 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	} else if len(args) != st.Params {
 		return e, fmt.Errorf("the statement has %d placeholders, %d arguments were given", st.Params, len(args))
 	}
+
+	// Plan the statement in a transaction that never begins.
 	scope := Scope{XID: "explain"}
 	t := c.newTx(txstate.AutocommitCall, scope)
-	s := strategy.NewStep(t.strategyEnv(t.newAttempt()), strategy.Call{Request: Request{SQL: query, Parsed: st}, Args: args})
+	step := strategy.NewStep(t.strategyEnv(t.newAttempt()), strategy.Call{Request: Request{SQL: query, Parsed: st}, Args: args})
 	calls, refusal := c.checkCalls(ctx, scope, st)
 	unproven := calls.Unproven
-	if _, tries := c.dialect.(dialect.ReadOnlyRunner); tries && unproven != nil {
+	if _, runsReadOnly := c.dialect.(dialect.ReadOnlyRunner); runsReadOnly && unproven != nil {
 		e.Notes = append(e.Notes, "a function has dynamic SQL: the query runs read-only, and is refused if that writes")
 		unproven = nil
 	}
-	if err := cmp.Or(refusal, unproven, s.MakePlan(ctx)); err != nil {
+	planErr := step.MakePlan(ctx)
+	if err := cmp.Or(refusal, unproven, planErr); err != nil {
 		return e, err
 	}
-	if locks := c.source.EmptyLocks; len(s.Targets) > 0 && locks.Add(s.Targets[0].Table, s.KnownRows()) == nil {
-		e.LockKey = locks.String()
+
+	// Describe the plan.
+	if len(step.Targets) > 0 {
+		locks := c.source.EmptyLocks
+		if err := locks.Add(step.Targets[0].Table, step.KnownRows()); err == nil {
+			e.LockKey = locks.String()
+		}
 	}
-	for _, t := range s.Targets {
-		e.Tables = append(e.Tables, t.Table.FullName())
+	for _, target := range step.Targets {
+		e.Tables = append(e.Tables, target.Table.FullName())
 	}
-	if s.FiresTriggers() {
+	if step.FiresTriggers() {
 		e.Notes = append(e.Notes, "the table has triggers: a trial of the rollback takes further round trips, and may refuse the statement")
 	}
-	if s.OneWay() {
+	if step.OneWay() {
 		e.Notes = append(e.Notes, "row-level security may forbid the rollback: a trial takes further round trips, and may refuse the statement")
 	}
-	e.Notes = append(e.Notes, s.CascadeNotes(ctx)...)
+	e.Notes = append(e.Notes, step.CascadeNotes(ctx)...)
 	e.Notes = append(e.Notes, c.hiddenWrites(ctx, query+" "+strings.Join(e.Tables, " "))...)
-	e.Locks = s.OtherLocks()
-	stages, steps, err := s.Outline()
+	e.Locks = step.OtherLocks()
+	stages, outline, err := step.Outline()
 	e.Strategy = strings.Join(stages, ", then ")
-	e.RoundTrips = s.RoundTrips(steps)
+	e.RoundTrips = step.RoundTrips(outline)
+	describeCounters(step, &e)
+	c.adviseCounters(ctx, step.Plan, &e)
+	return e, err
+}
+
+// describeCounters adds to e how the table's declared counters affect the statement's locks and its rollback.
+func describeCounters(step *strategy.Step, e *Explanation) {
 	const unshared = "they are exclusive with Java's coordinator, a SQL or Redis store, or a node of an earlier release"
-	if debit, fallback := s.Debit(); debit && len(s.Targets[0].Table.Rising) > 0 {
+	isDebit, exclusiveReason := step.Debit()
+	switch {
+	case isDebit && len(step.Targets[0].Table.Rising) > 0:
 		e.Strategy += ", as a change of counters"
 		e.Notes = append(e.Notes, "its locks are shared with services that declare the same counters of the table as up ("+
-			strings.Join(s.Targets[0].Table.Rising, ", ")+"), and a rollback reverses the amount", unshared)
-	} else if debit {
+			strings.Join(step.Targets[0].Table.Rising, ", ")+"), and a rollback reverses the amount", unshared)
+	case isDebit:
 		e.Strategy += ", as a debit"
 		e.Notes = append(e.Notes, "its locks are shared with other debits, and a rollback adds the amount back", unshared)
-	} else if fallback != "" {
-		e.Notes = append(e.Notes, "no debit of a counter, so its locks are exclusive: "+fallback)
+	case exclusiveReason != "":
+		e.Notes = append(e.Notes, "no debit of a counter, so its locks are exclusive: "+exclusiveReason)
 	}
-	if s.Threshold() {
+	if step.Threshold() {
 		e.Notes = append(e.Notes, "it waits for pending changes of counters only if it matches their row")
 	}
-	c.adviseCounters(ctx, s.Plan, &e)
-	return e, err
 }
 
 // adviseCounters sets e.Counters if declaring a counter would let the statement take shared locks.

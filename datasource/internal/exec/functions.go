@@ -71,25 +71,32 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 	if call.LocksReads {
 		t.conn.warnUnlocked(ctx, call.Request, refusal)
 	}
+
 	t.state.Use()
 	s := &t.conn.session
 	checkpoint, err := t.newAttempt().Mark(ctx, "qiao_read_only")
-	if err == nil {
-		_, err = s.Exec(ctx, d.ReadOnly())
-	}
 	if err != nil {
 		t.fail(err, false)
 		return Result{}, err
 	}
-	result, err = s.Run(ctx, call.Request.Command(call.Fetch))
-	if sqlerr.ReadOnly(err) {
-		err = checkpoint.Discard(ctx)
+	if _, err := s.Exec(ctx, d.ReadOnly()); err != nil {
 		t.fail(err, false)
-		return Result{}, cmp.Or(err, refusal)
+		return Result{}, err
 	}
-	if err == nil {
-		err = checkpoint.Release(ctx)
+
+	result, err = s.Run(ctx, call.Request.Command(call.Fetch))
+	if sqlerr.ReadOnly(err) { // a function has tried to write
+		if err := checkpoint.Discard(ctx); err != nil {
+			t.fail(err, false)
+			return Result{}, err
+		}
+		return Result{}, refusal
 	}
+	if err != nil {
+		t.fail(err, false)
+		return result, err
+	}
+	err = checkpoint.Release(ctx) // this also ends the read-only mode
 	t.fail(err, false)
 	return result, err
 }

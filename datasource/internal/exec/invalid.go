@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -30,9 +29,16 @@ func isInvalid(err error) bool {
 // usable.
 func (c *Conn) withServerError(ctx context.Context, r Request, err error) error {
 	syntax := errors.Is(err, sqlparse.ErrSyntax)
-	if !syntax && !(plan.IsRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)) || c.tx != nil && c.tx.state.Failed() {
+	if !syntax {
+		plainStatementRefused := plan.IsRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)
+		if !plainStatementRefused {
+			return err
+		}
+	}
+	if c.tx != nil && c.tx.state.Failed() {
 		return err
 	}
+
 	own := c.withoutAbort(ctx, func() error {
 		if syntax || c.caps.ScanLocks {
 			// On MySQL and MariaDB (ScanLocks), EXPLAIN may run subqueries. PREPARE is enough there, because it checks
@@ -54,8 +60,18 @@ func (c *Conn) withServerError(ctx context.Context, r Request, err error) error 
 
 // blamesStatement reports whether an error is about syntax, names, privileges or the number of values.
 func blamesStatement(err error) bool {
-	return strings.HasPrefix(sqlerr.SQLState(err), "42") || sqlerr.NoTable(err) ||
-		slices.Contains([]uint16{1044, 1049, 1054, 1064, 1110, 1136, 1142, 1143}, sqlerr.MySQLNumber(err))
+	if strings.HasPrefix(sqlerr.SQLState(err), "42") || sqlerr.NoTable(err) {
+		return true
+	}
+	switch sqlerr.MySQLNumber(err) {
+	case 1044, 1142, 1143, // access to a database, a table or a column is denied
+		1049, 1054, // unknown database or column
+		1064, // syntax error
+		1110, // a column is listed twice
+		1136: // the numbers of columns and values differ
+		return true
+	}
+	return false
 }
 
 // withoutAbort runs check and returns its error. Where an error would abort the open transaction, as on PostgreSQL, it
@@ -66,10 +82,13 @@ func (c *Conn) withoutAbort(ctx context.Context, check func() error) (verdict er
 		return check()
 	}
 	checkpoint, err := c.tx.newAttempt().Mark(ctx, "qiao_check")
-	if err == nil {
-		verdict = check()
-		err = checkpoint.Discard(ctx)
+	if err != nil {
+		c.tx.fail(err, false)
+		return nil
 	}
-	c.tx.fail(err, false)
+	verdict = check()
+	if err := checkpoint.Discard(ctx); err != nil {
+		c.tx.fail(err, false)
+	}
 	return verdict
 }

@@ -1,7 +1,6 @@
 package exec
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -17,7 +16,8 @@ var errReadOnly = errors.New("cannot change rows in a read-only transaction")
 // locking clauses, which servers refuse in a read-only transaction. The executor then rejects writes itself.
 func (t *Tx) hidesReadOnly() bool {
 	s := t.conn.source
-	return t.options.ReadOnly && s.LockReads && !s.PresetReads && t.state.Scope().XID != "" && !t.allowsDirty
+	userLocksReads := s.LockReads && !s.PresetReads
+	return t.options.ReadOnly && userLocksReads && t.state.Scope().XID != "" && !t.allowsDirty
 }
 
 // driverOptions returns the options with which the driver begins the transaction.
@@ -33,10 +33,16 @@ func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement
 	if c.tx != nil && c.tx.hidesReadOnly() && plan.Writes(st) {
 		return false, errReadOnly
 	}
-	if st.Reads == nil || scope.XID == "" || sqlctx.AllowsDirty(ctx) || sqlctx.IsBookkeeping(ctx) ||
-		c.tx != nil && (c.tx.allowsDirty || c.tx.state.Failed()) {
+	if st.Reads == nil || scope.XID == "" {
 		return false, nil
 	}
+	if sqlctx.AllowsDirty(ctx) || sqlctx.IsBookkeeping(ctx) {
+		return false, nil
+	}
+	if c.tx != nil && (c.tx.allowsDirty || c.tx.state.Failed()) {
+		return false, nil
+	}
+
 	reads, obstacle := c.readsTables(ctx, st)
 	if !reads {
 		return false, nil
@@ -51,17 +57,23 @@ func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement
 // may, a non-nil error explains why its rows cannot be locked.
 func (c *Conn) readsTables(ctx context.Context, st *sqlparse.Statement) (bool, error) {
 	for _, call := range st.Calls {
-		if f, err := c.source.schemas.Function(ctx, &c.session, call); f.Reads {
+		f, err := c.source.schemas.Function(ctx, &c.session, call)
+		if f.Reads {
 			return true, sqlparse.Refuse("the function "+call.Name+" may read tables",
 				"run its queries one by one, or, if it reads none, declare it IMMUTABLE or NO SQL")
-		} else if err != nil {
+		}
+		if err != nil {
 			return true, err
 		}
 	}
 	for _, sel := range st.Reads.Selects {
 		for _, t := range sel.Tables {
-			if system, err := meta.IsSystem(ctx, &c.session, c.dialect.ID(), t.Schema, t.Table); err != nil || !system {
-				return true, cmp.Or(err, st.Reads.Refusal)
+			system, err := meta.IsSystem(ctx, &c.session, c.dialect.ID(), t.Schema, t.Table)
+			if err != nil {
+				return true, err
+			}
+			if !system {
+				return true, st.Reads.Refusal
 			}
 		}
 	}

@@ -41,17 +41,24 @@ var (
 // mustLock. If the query's text or arguments rule out the protection, canLock logs a warning and returns false. It
 // returns unrelated errors to the caller.
 func (c *Conn) canLock(ctx context.Context, r Request, obstacle error) (bool, error) {
-	if obstacle != nil && !plan.IsRefusal(obstacle) && !errors.Is(obstacle, sqlparse.ErrSyntax) && !errors.Is(obstacle, sidepool.ErrUnavailable) {
-		return false, obstacle
+	if obstacle != nil {
+		preventsLocks := plan.IsRefusal(obstacle) || errors.Is(obstacle, sqlparse.ErrSyntax) || errors.Is(obstacle, sidepool.ErrUnavailable)
+		if !preventsLocks {
+			return false, obstacle
+		}
 	}
+
+	// Look for further obstacles in the query's text and arguments.
 	if obstacle == nil && r.Parsed.Reads.Lock == "" && r.Parsed.Reads.SkipsLocked {
 		obstacle = errSkipsRows
 	}
 	if obstacle == nil {
 		_, obstacle = c.positional(ctx, r)
 	}
-	if gap := cmp.Or(obstacle, r.Parsed.Reads.Omitted); gap != nil {
-		c.warnUnlocked(ctx, r, gap)
+
+	// Warn also if only a part of the query is left unprotected.
+	if reason := cmp.Or(obstacle, r.Parsed.Reads.Omitted); reason != nil {
+		c.warnUnlocked(ctx, r, reason)
 	}
 	return obstacle == nil, nil
 }
@@ -98,8 +105,12 @@ func (c *Conn) tracksReads(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	if s.Optional.ReadTracker != nil {
-		if tracks, err := s.Optional.ReadTracker.TracksReads(ctx); tracks || err != nil {
+		tracks, err := s.Optional.ReadTracker.TracksReads(ctx)
+		if err != nil {
 			return tracks, err
+		}
+		if tracks {
+			return true, nil
 		}
 	}
 	c.warnOfFallback(ctx)
@@ -177,9 +188,12 @@ func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle er
 	}
 	// Reload the tables only once for each query. Otherwise a query with a misspelled column would reload them on every
 	// call.
-	if p.staleTables != nil && !s.tx.conn.source.reloadedFor.set(s.step.Statement.Reads.Summary, true) {
-		a.InvalidateTables()
-		return retry.SchemaChanged
+	if p.staleTables != nil {
+		alreadyReloaded := s.tx.conn.source.reloadedFor.set(s.step.Statement.Reads.Summary, true)
+		if !alreadyReloaded {
+			a.InvalidateTables()
+			return retry.SchemaChanged
+		}
 	}
 	p.close()
 	p.query = nil
@@ -190,11 +204,15 @@ func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle er
 func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) error {
 	call.LocksReads = false
 	s.step = strategy.NewStep(s.tx.strategyEnv(a), call)
-	if err := s.planAndRun(ctx); err != nil || errors.Is(p.obstacle, rm.ErrNotActive) {
-		// No warning is needed if the global transaction has ended, because no write can follow this read.
+	if err := s.planAndRun(ctx); err != nil {
 		return err
 	}
-	if first := s.tx.conn.warnUnlocked(ctx, call.Request, p.obstacle); first && p.staleTables != nil {
+	if errors.Is(p.obstacle, rm.ErrNotActive) {
+		// No warning is needed if the global transaction has ended, because no write can follow this read.
+		return nil
+	}
+	firstWarning := s.tx.conn.warnUnlocked(ctx, call.Request, p.obstacle)
+	if firstWarning && p.staleTables != nil {
 		p.staleTables.InvalidateTables()
 	}
 	return nil
@@ -234,10 +252,13 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	}
 	p.restarted = false
 	obstacle, err = s.unlessObstructed(ctx, a, func() (Result, error) { return s.step.LockReads(ctx, t.answers.LookAhead) })
-	if obstacle == nil && err == nil && call.TracksReads && s.step.Statement.Reads.Lock != "" {
+	if obstacle != nil || err != nil {
+		return obstacle, err
+	}
+	if call.TracksReads && s.step.Statement.Reads.Lock != "" {
 		return nil, t.answers.SupersedeReads(ctx, s.step)
 	}
-	return obstacle, err
+	return nil, nil
 }
 
 // unlessObstructed runs read, a protected read, and stores its result. An error that the protection itself may have
@@ -253,18 +274,30 @@ func (s *statement) unlessObstructed(ctx context.Context, a *attempt.Attempt, re
 			return nil, err
 		}
 	}
+
 	s.result, err = read()
-	switch {
-	case checkpoint != nil && (err == nil || retry.IsHarmless(err)):
-		return nil, cmp.Or(checkpoint.Release(ctx), err)
-	case err == nil, ctx.Err() != nil, !strategy.CannotLock(t.conn.dialect, err):
+	if checkpoint != nil && (err == nil || retry.IsHarmless(err)) {
+		if releaseErr := checkpoint.Release(ctx); releaseErr != nil {
+			return nil, releaseErr
+		}
 		return nil, err
-	case checkpoint != nil:
-		return err, checkpoint.Discard(ctx)
-	case aborts:
-		t.state.Abort(err) // this makes the retry policy restart the transaction
 	}
-	return err, nil
+	if err == nil {
+		return nil, nil
+	}
+	if ctx.Err() != nil || !strategy.CannotLock(t.conn.dialect, err) {
+		return nil, err
+	}
+
+	// The protection may have caused the error. Prepare the transaction for another attempt.
+	obstacle = err
+	if checkpoint != nil {
+		return obstacle, checkpoint.Discard(ctx)
+	}
+	if aborts {
+		t.state.Abort(obstacle) // this makes the retry policy restart the transaction
+	}
+	return obstacle, nil
 }
 
 // readMode chooses how a query locks its rows under a preset. It avoids database locks where the query can safely run
@@ -272,9 +305,11 @@ func (s *statement) unlessObstructed(ctx context.Context, a *attempt.Attempt, re
 func (t *Tx) readMode(ctx context.Context, call strategy.Call) strategy.ReadMode {
 	s := &t.conn.session
 	switch {
-	case !call.MayRunTwice && !t.state.Bare():
+	case t.state.Bare():
+		return strategy.Reread
+	case !call.MayRunTwice:
 		return strategy.LockRows
-	case t.state.Bare(), s.Caps.RowLocks && !s.UsesSnapshot(ctx) && !s.LocksGaps(ctx):
+	case s.Caps.RowLocks && !s.UsesSnapshot(ctx) && !s.LocksGaps(ctx): // each run sees current rows
 		return strategy.Reread
 	case s.Caps.ScanLocks && !plan.Writes(call.Request.Parsed):
 		return strategy.LockIfFound

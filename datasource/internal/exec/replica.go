@@ -31,15 +31,25 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 	if !ok {
 		return nil
 	}
+
 	// Skip the check for writes and locking reads. A replica rejects them itself, and a proxy may route them
 	// differently from the check.
-	if plan.Writes(st) || (st.Reads.Lock != "" || !s.PresetReads && !s.CommittedReads) && detector.ReplicaRejectsLocks() {
+	if plan.Writes(st) {
 		return nil
 	}
+	addsLockingClause := !s.PresetReads && !s.CommittedReads
+	isLockingRead := st.Reads.Lock != "" || addsLockingClause
+	if isLockingRead && detector.ReplicaRejectsLocks() {
+		return nil
+	}
+
 	checked := c.session.Driver.ReplicaCheckedAt()
-	if time.Since(*checked) < replicaCheckInterval || !s.CommittedReads && !checked.IsZero() || s.warnedOfReplica.Load() {
+	checkedRecently := time.Since(*checked) < replicaCheckInterval
+	oneCheckSuffices := !s.CommittedReads && !checked.IsZero()
+	if checkedRecently || oneCheckSuffices || s.warnedOfReplica.Load() {
 		return nil
 	}
+
 	// Send a deferred BEGIN first, so that a proxy routes the check like the query. Schema checks that are pending in a
 	// batch must stay with their statements.
 	if len(c.session.Checks()) == 0 {

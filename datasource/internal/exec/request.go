@@ -19,21 +19,36 @@ func (c *Conn) Parse(ctx context.Context, query string) (*sqlparse.Statement, er
 	return st, c.advise(ctx, query, c.withServerError(ctx, Request{SQL: query}, err))
 }
 
+// parseCached parses a single statement, or returns it from the connection's cache. The caller must have called
+// readQuoteMode.
 func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
 	st, cached := c.parsed.Take(query)
 	if !cached {
-		st, err = c.dialect.Parse(query, c.session.QuoteMode())
-		if err == nil && c.source.LockReads {
-			st.Reads, err = sqlparse.ReadsOf(c.dialect.ID(), c.session.QuoteMode(), query, st.Kind)
-		}
+		st, err = c.parseUncached(query)
 		if err != nil {
 			return nil, err
 		}
-		if c.source.CommittedReads && c.source.PresetReads && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
-			st.Reads.OmitCorrelated()
-		}
 	}
 	c.parsed.Put(query, st)
+	return st, nil
+}
+
+// parseUncached parses a single statement. Under LockReads, it also finds the tables and rows that the statement reads.
+func (c *Conn) parseUncached(query string) (*sqlparse.Statement, error) {
+	st, err := c.dialect.Parse(query, c.session.QuoteMode())
+	if err != nil {
+		return nil, err
+	}
+	if c.source.LockReads {
+		st.Reads, err = sqlparse.ReadsOf(c.dialect.ID(), c.session.QuoteMode(), query, st.Kind)
+		if err != nil {
+			return nil, err
+		}
+	}
+	checksQueries := c.source.CommittedReads && c.source.PresetReads // preset 2
+	if checksQueries && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
+		st.Reads.OmitCorrelated()
+	}
 	return st, nil
 }
 
@@ -59,9 +74,12 @@ func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
 	st := r.Parsed
 	args := r.Args
 	if st.Shuffled {
-		if first, err := dialect.QueryText(ctx, &c.session, "SELECT $2, $1", int64(1), int64(2)); err != nil {
+		// The placeholders are not in the order of their numbers. Test whether the driver respects the numbers.
+		first, err := dialect.QueryText(ctx, &c.session, "SELECT $2, $1", int64(1), int64(2))
+		if err != nil {
 			return nil, err
-		} else if first != "2" {
+		}
+		if first != "2" {
 			return nil, sqlparse.Refuse("a placeholder such as $2 before $1, whose numbers the driver ignores", "use ?")
 		}
 	}
@@ -85,7 +103,9 @@ func byName(names []string, args []any) (sorted []any) {
 			if ok {
 				arg = named.Value
 			}
-			if name != "" && named.Name == name || name == "" && i == j {
+			matchesName := name != "" && named.Name == name
+			matchesPosition := name == "" && i == j
+			if matchesName || matchesPosition {
 				sorted = append(sorted, arg)
 				break
 			}

@@ -19,9 +19,11 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 	l.SetPlan(&s.step.Plan)
 	st := s.step.Statement
 	skipsLocked := st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.SkipLocked
-	if !l.Queues() || s.tx.state.Implicit() || !s.step.TouchesRows() || !s.tx.conn.caps.RowLocks || skipsLocked {
+	mayReserve := l.Queues() && !s.tx.state.Implicit() && s.step.TouchesRows()
+	if !mayReserve || !s.tx.conn.caps.RowLocks || skipsLocked {
 		return s.Run(ctx)
 	}
+
 	rows := s.tx.conn.source.EmptyLocks
 	known := s.step.KnownRows()
 	_ = rows.Add(s.step.Targets[0].Table, known) // if an unlockable row exists, recording its change reports the error
@@ -32,7 +34,9 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 	if expectsMiss {
 		return s.runExpectingMiss(ctx, &rows)
 	}
-	if keys := s.step.KeysOf(&rows); l.TriesFirst() && s.unnoticedIfRunTwice(known) && l.MaySpeculate(keys) {
+
+	keys := s.step.KeysOf(&rows)
+	if l.TriesFirst() && s.unnoticedIfRunTwice(known) && l.MaySpeculate(keys) {
 		return l.Speculate(ctx, keys, s)
 	}
 	if err := s.reserve(ctx, &rows, s.step.KeysOf); err != nil {
@@ -51,20 +55,22 @@ func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(
 	if l.TriesFirst() {
 		return l.TryReserve(ctx, keysOf(rows))
 	}
-	if s.step.NeedsPeek() || len(s.step.Conflicts) > len(s.step.Statement.Rows) {
-		// An upsert may also hit rows through other unique indexes.
-		matching := s.tx.conn.source.EmptyLocks
-		err := s.tx.answers.LookAhead(ctx, s.step, s.step.PeekableTargets(), func() (int, error) {
-			err := s.step.Peek(ctx, &matching)
-			found, _ := matching.Size()
-			return found, err
-		})
-		if err != nil {
-			return err
-		}
-		return l.Queue(ctx, lockkey.Union(keysOf(rows), keysOf(&matching)))
+	// An upsert may also hit rows through other unique indexes.
+	needsRead := s.step.NeedsPeek() || len(s.step.Conflicts) > len(s.step.Statement.Rows)
+	if !needsRead {
+		return l.Queue(ctx, keysOf(rows))
 	}
-	return l.Queue(ctx, keysOf(rows))
+
+	matching := s.tx.conn.source.EmptyLocks
+	err := s.tx.answers.LookAhead(ctx, s.step, s.step.PeekableTargets(), func() (int, error) {
+		err := s.step.Peek(ctx, &matching)
+		found, _ := matching.Size()
+		return found, err
+	})
+	if err != nil {
+		return err
+	}
+	return l.Queue(ctx, lockkey.Union(keysOf(rows), keysOf(&matching)))
 }
 
 // missesThreshold reports whether the statement is a threshold update of known rows, and is expected to match none of
@@ -91,9 +97,12 @@ func (s *statement) runExpectingMiss(ctx context.Context, rows *image.Locks) err
 	if err := s.reserve(ctx, rows, s.step.SharedKeysOf); err != nil {
 		return err
 	}
-	if err := s.Run(ctx); err != nil || !s.tx.locks.QueuesInPlace() {
-		// For a first statement, the caller reserves all changed rows next.
+	if err := s.Run(ctx); err != nil {
 		return err
+	}
+	if !s.tx.locks.QueuesInPlace() {
+		// For a first statement, the caller reserves all changed rows next.
+		return nil
 	}
 	if keys := s.step.Matched(); !keys.Empty() {
 		return s.tx.locks.QueueAtThreshold(ctx, keys)
@@ -115,10 +124,22 @@ func (s *statement) unnoticedIfRunTwice(known image.Image) bool {
 	step := s.step
 	st := step.Statement
 	pooled, ok := step.Session.Driver.(Pooled)
-	return ok && pooled.Replaceable() && s.tx.options == TxOptions{} && !step.LocksOnly &&
-		(st.Kind == sqlparse.Update || st.Kind == sqlparse.Delete) && len(known.Rows) == 1 && !step.Cascades() &&
-		len(st.Calls) == 0 && !step.FiresTriggers() && !st.ChangesSession &&
-		!st.HasSubquery && !step.Targets[0].Table.Policies
+	if !ok || !pooled.Replaceable() {
+		return false
+	}
+	if s.tx.options != (TxOptions{}) || step.LocksOnly {
+		return false
+	}
+	updatesOrDeletes := st.Kind == sqlparse.Update || st.Kind == sqlparse.Delete
+	if !updatesOrDeletes || len(known.Rows) != 1 || step.Cascades() {
+		return false
+	}
+	hasLastingEffects := len(st.Calls) > 0 || step.FiresTriggers() || st.ChangesSession
+	if hasLastingEffects {
+		return false
+	}
+	readsOtherRows := st.HasSubquery || step.Targets[0].Table.Policies
+	return !readsOtherRows
 }
 
 // Fail implements rowlock.Speculator.

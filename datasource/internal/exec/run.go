@@ -34,8 +34,9 @@ func (t *Tx) run(ctx context.Context, try try) error {
 		t.fail(err, a.Changed)
 		t.locks.DropEarly(ctx)
 
+		situation := retry.Situation{Tx: t.state, HasSavepoint: a.Savepoint != nil, MayWait: t.locks.MayWait()}
 		var d retry.Decision
-		d, budget = retry.Decide(retry.Situation{Tx: t.state, HasSavepoint: a.Savepoint != nil, MayWait: t.locks.MayWait()}, failure, a.Budget)
+		d, budget = retry.Decide(situation, failure, a.Budget)
 		if d.Reload {
 			a.InvalidateTables()
 		}
@@ -43,7 +44,8 @@ func (t *Tx) run(ctx context.Context, try try) error {
 			return err
 		}
 		if undoErr := t.undo(ctx, a, d, err); undoErr != nil {
-			if failure.Unit != retry.Statement && (d.Undo == retry.Rewind || d.Next == retry.Stepwise) {
+			isSegment := failure.Unit != retry.Statement
+			if isSegment && (d.Undo == retry.Rewind || d.Next == retry.Stepwise) {
 				// Return the original error, since no statement of the segment will run on its own and reproduce it.
 				return err
 			}

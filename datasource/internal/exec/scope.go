@@ -15,7 +15,8 @@ func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
 		return Scope{XID: x, Caller: inflight.ScopeOf(ctx), Timeout: inflight.CallerTimeoutOf(ctx)}
 	}
-	if respect, set := sqlctx.GlobalLocks(ctx); respect || !set && s.GlobalLocks {
+	respect, set := sqlctx.GlobalLocks(ctx)
+	if respect || (!set && s.GlobalLocks) { // the context overrides the data source's setting
 		return Scope{LocksOnly: true, Timeout: inflight.CallerTimeoutOf(ctx)}
 	}
 	return Scope{}
@@ -48,14 +49,19 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 // ctx. It also leaves DDL unprotected in a locks-only scope, because a migration outside of a global transaction needs
 // no protection.
 func (c *Conn) scopeOf(ctx context.Context, query string) (Scope, error) {
-	if respect, _ := sqlctx.GlobalLocks(ctx); c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect) {
+	respect, _ := sqlctx.GlobalLocks(ctx)
+	if c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect) {
 		if err := c.tx.join(ctx); err != nil {
 			return Scope{}, err
 		}
 	}
+
 	scope, err := c.scope(ctx)
-	if scope.LocksOnly && !IsPlain(c.dialect.ID(), query) && (c.tx == nil || c.caps.TransactionalDDL) && c.session.IsDDL(query) {
-		return Scope{}, nil
+	if scope.LocksOnly && !IsPlain(c.dialect.ID(), query) {
+		ddlWouldCommit := c.tx != nil && !c.caps.TransactionalDDL
+		if !ddlWouldCommit && c.session.IsDDL(query) {
+			return Scope{}, nil
+		}
 	}
 	return scope, err
 }

@@ -20,13 +20,15 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 	if r.Parsed != nil {
 		return []Request{r}, nil
 	}
-	var texts []string
-	err = c.readQuoteMode(ctx, r.SQL)
-	if err == nil && !pipeline.IsSingle(r.SQL) {
-		texts, err = sqlparse.Split(c.dialect.ID(), c.session.QuoteMode(), r.SQL)
-	}
-	if err != nil {
+	if err := c.readQuoteMode(ctx, r.SQL); err != nil {
 		return nil, err
+	}
+	var texts []string
+	if !pipeline.IsSingle(r.SQL) {
+		texts, err = sqlparse.Split(c.dialect.ID(), c.session.QuoteMode(), r.SQL)
+		if err != nil {
+			return nil, err
+		}
 	}
 	if len(texts) == 1 && c.caps.Embedded {
 		// Drop a trailing comment. Some SQLite drivers treat it as a statement, and return its result.
@@ -104,7 +106,8 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 			result, err = c.execute(ctx, scope, r, session.Buffer)
 			if err != nil && i > 0 {
 				return wrap.NotRepeatable(err) // earlier statements may be committed
-			} else if err != nil {
+			}
+			if err != nil {
 				return err
 			}
 			if result.Rows != nil {

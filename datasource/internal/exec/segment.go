@@ -76,8 +76,11 @@ func (t *Tx) addToSegment(ctx context.Context, g *strategy.Segment, r Request) (
 	}
 	c.watch(r.SQL)
 	call, calls, err := c.examine(ctx, t.state.Scope(), r)
-	if err != nil || call.LocksReads || calls.Unproven != nil || calls.Set {
+	if err != nil {
 		return false, err
+	}
+	if call.LocksReads || calls.Unproven != nil || calls.Set {
+		return false, nil
 	}
 	return g.Add(ctx, call)
 }
@@ -94,7 +97,8 @@ func (t *Tx) trySegment(ctx context.Context, g *strategy.Segment, earlierGrants 
 	results, err := g.Run(ctx)
 	if err != nil {
 		if g.Changed && len(results) < len(g.Steps) {
-			err = t.answers.CheckSegment(ctx, g.Steps[len(results):][:1], err)
+			failedStep := g.Steps[len(results):][:1] // the first statement without a result
+			err = t.answers.CheckSegment(ctx, failedStep, err)
 		}
 		return results, err
 	}
@@ -117,8 +121,10 @@ func (t *Tx) reserveSegment(ctx context.Context, g *strategy.Segment) error {
 	}
 	keys, err := g.Foresee(ctx)
 	switch {
-	case err != nil || keys.Empty():
+	case err != nil:
 		return err
+	case keys.Empty():
+		return nil
 	case t.locks.TriesFirst():
 		return t.locks.TryReserve(ctx, keys)
 	}

@@ -14,8 +14,11 @@ import (
 func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	savepoint := call.Request.Parsed.Savepoint
 	rollsBack := savepoint.Verb == sqlparse.RollbackToSavepoint
-	if err := t.usable(); err != nil && !(rollsBack && t.state.Recoverable()) {
-		return Result{}, err
+	// In a failed transaction, only a rollback to a savepoint may run, and only if it can recover the transaction.
+	if err := t.usable(); err != nil {
+		if !rollsBack || !t.state.Recoverable() {
+			return Result{}, err
+		}
 	}
 	defer t.state.Use()
 	if rollsBack {
@@ -72,8 +75,11 @@ func (s *statement) try(ctx context.Context) (err error) {
 	t := s.tx
 	if s.step.LocksReads {
 		s.result, err = s.step.LockReads(ctx, t.answers.LookAhead)
-		if err != nil || !plan.Writes(s.step.Statement) {
+		if err != nil {
 			return strategy.ExplainRead(t.conn.dialect, err)
+		}
+		if !plan.Writes(s.step.Statement) {
+			return nil
 		}
 	}
 	return s.planAndRun(ctx)
@@ -95,8 +101,11 @@ func (s *statement) planAndRun(ctx context.Context) error {
 	if err := s.step.Prepare(ctx); err != nil {
 		return err
 	}
-	if err := s.reserveAndRun(ctx); err != nil || !s.step.ChangesRows() || !s.step.TouchesRows() {
+	if err := s.reserveAndRun(ctx); err != nil {
 		return err
+	}
+	if !s.step.ChangesRows() || !s.step.TouchesRows() {
+		return nil
 	}
 	return t.locks.ReserveChanged(ctx)
 }

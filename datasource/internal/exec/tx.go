@@ -117,7 +117,7 @@ func (t *Tx) open(ctx context.Context) error {
 		})
 		return c.source.Side.ExecWhenFree(ctx, &c.session, c.dialect.Begin())
 	case t.needsSentinel(): // the sentinel must be set now, so BEGIN cannot be deferred
-	case c.session.Pipeline() != nil && (t.state.Implicit() || t.state.Scope().XID != "") && t.state.Restartable() && t.options == TxOptions{}:
+	case t.canDeferBegin():
 		c.session.DeferBegin()
 		t.inner = textTx(func(statement string) error { return c.session.End(ctx, statement) })
 		return nil
@@ -133,6 +133,15 @@ func (t *Tx) open(ctx context.Context) error {
 	}
 	t.inner = inner
 	return nil
+}
+
+// canDeferBegin reports whether BEGIN may be sent later, in one round trip with the transaction's first statement.
+func (t *Tx) canDeferBegin() bool {
+	if t.conn.session.Pipeline() == nil {
+		return false
+	}
+	implicitOrGlobal := t.state.Implicit() || t.state.Scope().XID != ""
+	return implicitOrGlobal && t.state.Restartable() && t.options == TxOptions{}
 }
 
 // locksDatabase reports whether the transaction takes the write lock of the whole database when it begins.
@@ -179,8 +188,9 @@ func (t *Tx) restart(wait func() error) error {
 		return err
 	}
 	t.inner = noTx
-	err := wait()
-	return cmp.Or(err, t.state.Reset(t.reopen()))
+	waitErr := wait()
+	reopenErr := t.state.Reset(t.reopen()) // begin again even if the wait has failed
+	return cmp.Or(waitErr, reopenErr)
 }
 
 func noWait() error { return nil }
@@ -235,10 +245,12 @@ func (t *Tx) fail(err error, changed bool) {
 	}
 	t.schema.Forget()
 	class := t.conn.dialect.Classify(err)
-	harmless := class.Is(dialect.StatementOnly) || isInvalid(err) ||
-		class == 0 && (plan.IsRefusal(err) || errors.Is(err, rm.ErrLockConflict) || retry.IsHarmless(err))
+	harmless := class.Is(dialect.StatementOnly) || isInvalid(err)
+	if !harmless && class == 0 { // the dialect does not know the error, so it may come from AT itself
+		harmless = plan.IsRefusal(err) || errors.Is(err, rm.ErrLockConflict) || retry.IsHarmless(err)
+	}
 	switch {
-	case harmless && !changed:
+	case harmless && !changed: // the transaction stays usable
 	case class.Is(dialect.Recoverable), changed && t.conn.caps.ErrorAborts:
 		t.state.Abort(err)
 	default:
@@ -277,7 +289,9 @@ func (t *Tx) rollback() error {
 	t.schema.Forget()
 	t.forgetUndoneDDL()
 	err := t.inner.Rollback()
-	t.conn.broken = t.conn.broken || err != nil
+	if err != nil {
+		t.conn.broken = true
+	}
 	return err
 }
 

@@ -67,7 +67,8 @@ func (c *Conn) warnUnlocked(ctx context.Context, r Request, obstacle error) bool
 		message = "a query is not fully checked, so it may return a value that is rolled back later, and a write that depends on it can lose an update"
 	}
 	statement := r.Parsed.Reads.Summary
-	if c.source.warned.set(statement, true) {
+	alreadyWarned := c.source.warned.set(statement, true)
+	if alreadyWarned {
 		return false
 	}
 	var tables []string

@@ -135,8 +135,11 @@ func identify(ctx context.Context, conn *sql.Conn, query string) (seen ext.Sight
 	seen.At = time.Now()
 	var id, files sql.NullString
 	var seconds sql.NullInt64
-	if err := conn.QueryRowContext(ctx, query).Scan(&id, &seconds, &files); err != nil || !id.Valid {
+	if err := conn.QueryRowContext(ctx, query).Scan(&id, &seconds, &files); err != nil {
 		return seen, 0, err
+	}
+	if !id.Valid { // the server is not the primary
+		return seen, 0, nil
 	}
 	seen.Server = digest(id.String)
 	if files.Valid {
@@ -145,7 +148,9 @@ func identify(ctx context.Context, conn *sql.Conn, query string) (seen ext.Sight
 	return seen, time.Duration(seconds.Int64) * time.Second, nil
 }
 
+// digest returns a short hash of text.
 func digest(text string) string {
+	const digestBytes = 9 // 12 characters in Base64
 	sum := sha256.Sum256([]byte(text))
-	return base64.RawURLEncoding.EncodeToString(sum[:9])
+	return base64.RawURLEncoding.EncodeToString(sum[:digestBytes])
 }

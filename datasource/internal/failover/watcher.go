@@ -62,16 +62,18 @@ type Watcher struct {
 	query string
 	// readShared is topology.readShared for this database. It may be nil.
 	readShared func(context.Context, *sql.Conn, *ext.Sighting) error
-	// probeGap is the number of checks between two retries of a failed probe. untilProbe is the number of checks left
-	// until the next retry, or 0 once a probe has succeeded.
-	probeGap, untilProbe int
-	// announced is the time of the last announcement.
+	// probeGap is the number of checks between two retries of a failed probe.
+	probeGap int
+	// checksUntilProbe is the number of checks left until the next retry, or 0 once a probe has succeeded.
+	untilProbe int
+	// announcedAt is the time of the last announcement.
 	announced time.Time
-	// used and asked record pending calls of Used and Refresh.
+	// used and refreshRequested record pending calls of Used and Refresh.
 	used, asked atomic.Bool
-	wake        chan struct{}
-	stop        context.CancelFunc
-	running     sync.WaitGroup
+	// wake ends the idle wait of the polling goroutine.
+	wake    chan struct{}
+	stop    context.CancelFunc
+	running sync.WaitGroup
 
 	// mu protects the fields below.
 	mu       sync.Mutex
@@ -83,26 +85,42 @@ type Watcher struct {
 // Start reads the server's identity, and starts the polling goroutine if there is anything to watch. Call it before the
 // resource registers with the coordinator.
 func (w *Watcher) Start(ctx context.Context, cfg Config) {
-	w.cfg, w.database, w.announced = cfg, cfg.DatabaseID, time.Now()
-	conn, err := cfg.Pool.Conn(ctx)
-	if err == nil {
-		w.seen, err = w.probe(ctx, conn)
-		w.seen.At = cmp.Or(w.seen.At, w.announced)
-		w.addShared(ctx, conn, &w.seen, ext.Sighting{})
-		_ = conn.Close()
-	}
-	if err != nil {
-		w.probeGap, w.untilProbe = 1, 1
-		cmp.Or(cfg.Log, slog.Default()).WarnContext(ctx, "a fail-over of the database goes unnoticed until its server's identity can be read; it is asked for again",
+	w.cfg = cfg
+	w.database = cfg.DatabaseID
+	w.announced = time.Now()
+
+	err := w.readFirstSighting(ctx)
+	probeFailed := err != nil
+	if probeFailed {
+		w.probeGap = 1
+		w.untilProbe = 1
+		log := cmp.Or(cfg.Log, slog.Default())
+		log.WarnContext(ctx, "a fail-over of the database goes unnoticed until its server's identity can be read; it is asked for again",
 			"resource", protocol.HideCredentials(cfg.ResourceID), "err", err)
 	}
-	if w.query != "" || w.database != "" || err != nil {
-		// Do not derive this from ctx, which may carry a transaction or a trace.
-		life, stop := context.WithCancel(context.Background())
-		w.wake = make(chan struct{}, 1)
-		w.stop = stop
-		w.running.Go(func() { w.run(life) })
+	if w.query == "" && w.database == "" && !probeFailed { // there is nothing to watch
+		return
 	}
+
+	// Do not derive this from ctx, which may carry a transaction or a trace.
+	pollCtx, stop := context.WithCancel(context.Background())
+	w.wake = make(chan struct{}, 1)
+	w.stop = stop
+	w.running.Go(func() { w.run(pollCtx) })
+}
+
+// readFirstSighting probes the server, and stores the result in w.seen. Even if the probe fails, it still sets the
+// sighting's time, and tries to read its Cluster or Catalog field.
+func (w *Watcher) readFirstSighting(ctx context.Context) error {
+	conn, err := w.cfg.Pool.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	w.seen, err = w.probe(ctx, conn)
+	w.seen.At = cmp.Or(w.seen.At, w.announced)
+	w.addShared(ctx, conn, &w.seen, ext.Sighting{})
+	_ = conn.Close()
+	return err
 }
 
 // probe chooses the identity query for this kind of server and runs it. If the query succeeds, probe saves it in
@@ -110,8 +128,11 @@ func (w *Watcher) Start(ctx context.Context, cfg Config) {
 func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, error) {
 	t, err := topologyOf(ctx, conn, w.cfg.Dialect)
 	w.readShared = t.readShared
-	if err != nil || t.identity == "" {
+	if err != nil {
 		return ext.Sighting{}, err
+	}
+	if t.identity == "" { // a cluster has no server identity
+		return ext.Sighting{}, nil
 	}
 	seen, _, err := identify(ctx, conn, t.identity)
 	if err != nil {
@@ -124,7 +145,10 @@ func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, erro
 // addClusterOrCatalog sets the Cluster or Catalog field of the current sighting. If the query fails, it copies both
 // fields from the previous sighting.
 func (w *Watcher) addShared(ctx context.Context, conn *sql.Conn, now *ext.Sighting, before ext.Sighting) {
-	if w.readShared != nil && w.readShared(ctx, conn, now) != nil {
+	if w.readShared == nil {
+		return
+	}
+	if err := w.readShared(ctx, conn, now); err != nil {
 		now.Cluster = before.Cluster
 		now.Catalog = before.Catalog
 	}
@@ -188,20 +212,24 @@ func (w *Watcher) AnnounceBy(f func(...ext.Hazard)) {
 // run is the polling loop. It sleeps while no checks are left, so that an idle service keeps no connection open. Failed
 // checks are not counted, so polling continues until the primary is back.
 func (w *Watcher) run(ctx context.Context) {
-	for left := 0; sleep.For(ctx, interval) == nil; {
-		if left == 0 {
+	checksLeft := 0
+	for {
+		if err := sleep.For(ctx, interval); err != nil {
+			return
+		}
+		if checksLeft == 0 {
 			select {
 			case <-w.wake:
-				left = 1
+				checksLeft = 1
 			case <-ctx.Done():
 				return
 			}
 		}
 		if w.used.Swap(false) {
-			left = checksAfterUse
+			checksLeft = checksAfterUse
 		}
 		if w.check(ctx) {
-			left--
+			checksLeft--
 		}
 	}
 }
@@ -254,12 +282,16 @@ func (w *Watcher) record(ctx context.Context, now ext.Sighting, database string,
 	w.mu.Lock()
 	now.Reported = w.seen.Reported
 	if now.Replaces(w.seen) {
-		from := now.At.Add(-max(sinceReplay, now.At.Sub(w.seen.At)))
+		// Work may be lost since the old server was last seen, or since the last replayed commit if that is earlier.
+		sinceSeen := now.At.Sub(w.seen.At)
+		from := now.At.Add(-max(sinceReplay, sinceSeen))
 		hazards = append(hazards, ext.FailoverHazard(w.cfg.ResourceID, from, time.Now()))
 		now.Reported = true
 	}
-	changed := now.Server != w.seen.Server || now.Cluster != w.seen.Cluster || now.Catalog != w.seen.Catalog || database != w.database
-	due := w.asked.Swap(false) || changed || now.At.Sub(w.announced) >= announceEvery
+	sightingChanged := now.Server != w.seen.Server || now.Cluster != w.seen.Cluster || now.Catalog != w.seen.Catalog
+	changed := sightingChanged || database != w.database
+	requested := w.asked.Swap(false)
+	due := requested || changed || now.At.Sub(w.announced) >= announceEvery
 	w.seen = now
 	w.database = database
 	announce := w.announce

@@ -33,7 +33,7 @@ func Exclusive(text string) Set { return Set{text: text} }
 
 // Shared returns a set of rows that need only shared locks. Transactions can hold a row at the same time if they use
 // the same lock group. text has the same format as for Exclusive.
-func Shared(group, text string) Set { return join([]part{{group, text}}, "") }
+func Shared(group, text string) Set { return join([]part{{group: group, text: text}}, "") }
 
 // Union returns the rows of all sets. A row that is exclusive in one of them is locked exclusively.
 func Union(sets ...Set) Set {
@@ -65,9 +65,10 @@ func join(shared []part, exclusive string) (s Set) {
 	slices.SortStableFunc(shared, func(a, b part) int { return strings.Compare(a.group, b.group) })
 	for i, p := range shared {
 		add(p.text)
+		lastOfGroup := i == len(shared)-1 || shared[i+1].group != p.group
 		if p.group == "" {
 			s.shared = len(s.text)
-		} else if i == len(shared)-1 || shared[i+1].group != p.group {
+		} else if lastOfGroup {
 			s.groups = s.groups.With(len(s.text), p.group)
 		}
 	}
@@ -77,7 +78,7 @@ func join(shared []part, exclusive string) (s Set) {
 
 // split is the inverse of join.
 func (s Set) split() (shared []part, exclusive string) {
-	shared = []part{{"", s.text[:s.shared]}}
+	shared = []part{{group: "", text: s.text[:s.shared]}}
 	from := s.shared
 	for end, group := range s.groups.All() {
 		shared = append(shared, part{group, strings.TrimPrefix(s.text[from:end], ";")})
@@ -105,10 +106,13 @@ func (s Set) HasShared() bool { return s.shared > 0 || s.groups != "" }
 // Rows iterates over all rows, regardless of their lock modes.
 func (s Set) Rows() iter.Seq[Row] {
 	return func(yield func(Row) bool) {
-		for part := range strings.SplitSeq(s.text, ";") {
-			table, keys, ok := strings.Cut(part, ":")
+		for tableRows := range strings.SplitSeq(s.text, ";") {
+			table, keys, ok := strings.Cut(tableRows, ":")
+			if !ok {
+				continue
+			}
 			for key := range strings.SplitSeq(keys, ",") {
-				if ok && !yield(Row{table, key}) {
+				if !yield(Row{table, key}) {
 					return
 				}
 			}
@@ -144,9 +148,10 @@ func (s Set) Filter(keep func(Row) bool) Set {
 	var text strings.Builder
 	var table string
 	for row := range s.Rows() {
-		switch {
-		case !keep(row):
+		if !keep(row) {
 			continue
+		}
+		switch {
 		case text.Len() == 0:
 			text.WriteString(row.Table + ":")
 		case row.Table != table:

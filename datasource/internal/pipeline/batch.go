@@ -74,10 +74,14 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 	// the session's time zone, on which cached statements depend.
 	b := binder{argumentFormat: c.format}
 	var bound Bound
-	sent, queries := 0, 0
+	sent := 0
+	queries := 0 // the number of sent steps that return rows
 	for _, s := range steps {
 		args, err := wrap.Bind(c.mysqlConn, s.Args)
-		if err != nil || !b.add(Part{s.Statement, true}, args) {
+		if err != nil {
+			break // The batch ends before this step.
+		}
+		if !b.add(Part{Statement: s.Statement, Literals: true}, args) {
 			break
 		}
 		if s.Kind == Write {
@@ -108,7 +112,8 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 	answers := make([][][]any, sent)
 	for i := range answers {
 		if steps[i].Kind == Query {
-			answers[i], results = results[0], results[1:]
+			answers[i] = results[0]
+			results = results[1:]
 		}
 	}
 	return answers, nil

@@ -55,16 +55,16 @@ func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.
 	if begin {
 		texts = append(texts, "START TRANSACTION")
 	}
-	statements := queries
-	if last := len(queries) - 1; last > 0 && queries[last].SQL == "COMMIT" {
+	resultSets := len(queries)
+	if len(queries) > 1 && queries[len(queries)-1].SQL == "COMMIT" {
 		// COMMIT has no result set. If it fails, closing the rows reports the error.
-		queries = queries[:last]
+		resultSets--
 	}
-	for _, q := range statements {
+	for _, q := range queries {
 		text, _ := inlined(q.SQL, q.Args)
 		texts = append(texts, text)
 	}
-	return c.results(ctx, strings.Join(texts, "; "), nil, len(queries), readAll)
+	return c.results(ctx, strings.Join(texts, "; "), nil, resultSets, readAll)
 }
 
 // rowReader reads all rows of the current result set. It does not close them, because more result sets may follow.
@@ -84,7 +84,8 @@ func (c *scriptConn) results(ctx context.Context, text string, args []driver.Nam
 			err = rows.(driver.RowsNextResultSet).NextResultSet()
 			if errors.Is(err, io.EOF) {
 				return answers, errTruncated
-			} else if err != nil {
+			}
+			if err != nil {
 				return answers, err
 			}
 		}
@@ -110,9 +111,10 @@ const (
 	// as long.
 	maxWritten = 64 << 10
 	// maxInlined is the maximum length of a statement with its arguments inlined. It is chosen so that a batch fits
-	// into minPacket, the smallest packet limit with which pipelining is enabled. The driver can split long arguments
-	// over several packets, but not a long text.
-	maxInlined, minPacket = 3 * maxWritten, 1 << 20
+	// into minPacket. The driver can split long arguments over several packets, but not a long text.
+	maxInlined = 3 * maxWritten
+	// minPacket is the smallest packet limit with which pipelining is enabled.
+	minPacket = 1 << 20
 	// shortText is an initial buffer capacity that is enough for most statements.
 	shortText = 1 << 10
 )
@@ -156,7 +158,8 @@ func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, b
 	for _, arg := range args {
 		before, after, _ := strings.Cut(query, "?")
 		text = append(text, before...)
-		if strings.TrimRightFunc(before, unicode.IsLetter) != before {
+		endsInLetter := strings.TrimRightFunc(before, unicode.IsLetter) != before
+		if endsInLetter {
 			text = append(text, ' ') // separate the value from a keyword, as in "LIMIT?"
 		}
 		query = after
@@ -201,7 +204,9 @@ func hasOddCount(query string, args []any) bool {
 			word := before[len(strings.TrimRightFunc(before, unicode.IsLetter)):]
 			inCount = strings.EqualFold(word, "LIMIT") || strings.EqualFold(word, "OFFSET")
 		}
-		if v := reflect.ValueOf(arg); inCount && !v.CanInt() && !v.CanUint() {
+		v := reflect.ValueOf(arg)
+		isInteger := v.CanInt() || v.CanUint()
+		if inCount && !isInteger {
 			return true
 		}
 	}

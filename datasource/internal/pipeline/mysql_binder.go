@@ -30,7 +30,7 @@ func formatOf(cfg *mysql.Config) argumentFormat {
 	dsn := cfg.FormatDSN() // Parse the DSN, because timeTruncate has no exported field.
 	options, _ := url.ParseQuery(dsn[strings.LastIndex(dsn, "?")+1:])
 	truncate, _ := time.ParseDuration(options.Get("timeTruncate")) // 0 if it is absent
-	return argumentFormat{cfg.InterpolateParams, cmp.Or(cfg.Loc, time.UTC), truncate}
+	return argumentFormat{interpolates: cfg.InterpolateParams, location: cmp.Or(cfg.Loc, time.UTC), truncate: truncate}
 }
 
 // binder joins several statements and their arguments into one multi-statement text. Each argument keeps the meaning
@@ -47,9 +47,10 @@ func formatOf(cfg *mysql.Config) argumentFormat {
 // If the DSN makes the driver interpolate arguments, the binder leaves them to the driver here too.
 type binder struct {
 	argumentFormat
-	// checks holds the first assignments of the opening SET statement (see setFirst). prepares holds the PREPARE
-	// statements that follow the SET.
-	checks, prepares []string
+	// checks holds the first assignments of the opening SET statement (see addCheck).
+	checks []string
+	// prepares holds the PREPARE statements that follow the SET.
+	prepares []string
 	// body holds the statements that follow the SET and PREPARE statements.
 	body []byte
 	// assignments is the part of the SET statement that sets the user variables. Each assignment begins with a comma.
@@ -75,8 +76,9 @@ type binder struct {
 // about 0.4 ms longer than with the driver's own binding. That is roughly the time that the saved round trips are
 // worth, so more expensive statements are left to the driver.
 const (
-	variableCost, backslashCost = 256, 256
-	maxCost                     = 64 << 10
+	variableCost  = 256
+	backslashCost = 256
+	maxCost       = 64 << 10
 )
 
 // failIf makes the text fail with an overflow error if an SQL condition is true, before any statement of the body runs.
@@ -115,7 +117,11 @@ func failedCheck(err error) bool {
 }
 
 // MySQL error numbers that EXECUTE can return.
-const errWrongArguments, errUnknownStatement, errReprepare = 1210, 1243, 1615
+const (
+	errWrongArguments   = 1210
+	errUnknownStatement = 1243
+	errReprepare        = 1615
+)
 
 // refusedExecute reports whether EXECUTE failed before it started the statement. This happens because EXECUTE converts
 // fewer argument types than the binary protocol, or because a cached statement is gone or outdated.
@@ -190,11 +196,15 @@ func (b *binder) addPrepared(query string, args []any) bool {
 		return false
 	}
 	b.setFirst(sameCharacterSets)
+
 	name, prepared := b.nameOf(query, args)
 	if !prepared {
-		b.prepares = append(b.prepares, string(appendVariable([]byte("PREPARE "+name+" FROM "), b.variables)))
+		// PREPARE reads the statement's text from the next user variable.
+		prepare := appendVariable([]byte("PREPARE "+name+" FROM "), b.variables)
+		b.prepares = append(b.prepares, string(prepare))
 		b.assign(query)
 	}
+
 	execute := append(make([]byte, 0, shortText), "EXECUTE "+name...)
 	separator := " USING "
 	for _, arg := range args {
@@ -221,8 +231,9 @@ func (b *binder) nameOf(query string, args []any) (name string, prepared bool) {
 			return keptName(use.slot), use.prepared
 		}
 	}
+	name = statementName(b.temporary)
 	b.temporary++
-	return statementName(b.temporary - 1), false
+	return name, false
 }
 
 // costOf estimates the server's work for one user variable that holds value. See maxCost.
@@ -244,7 +255,7 @@ func (b *binder) assign(value any) (ok bool) {
 
 // bound returns the assembled statements, and reports whether their total length is within maxInlined.
 func (b *binder) bound() (Bound, bool) {
-	all := Bound{body: b.body, leaves: bindings{b.variables, b.temporary}, uses: b.uses}
+	all := Bound{body: b.body, leaves: bindings{variables: b.variables, statements: b.temporary}, uses: b.uses}
 	if len(b.checks) > 0 {
 		// addPrepared always adds the check sameCharacterSets, so there are no variables or PREPAREs without checks.
 		set := "SET " + strings.Join(b.checks, ", ") + string(b.assignments)
@@ -274,7 +285,9 @@ func (f argumentFormat) appendExpression(dst []byte, arg any) ([]byte, bool) {
 		dst = strconv.AppendUint(append(dst, "CAST("...), v, 10)
 		return append(dst, " AS UNSIGNED)"...), true
 	case float64:
-		return strconv.AppendFloat(dst, v, 'e', -1, 64), !math.IsNaN(v) && !math.IsInf(v, 0) && (v != 0 || !math.Signbit(v))
+		isFinite := !math.IsNaN(v) && !math.IsInf(v, 0)
+		isNegativeZero := v == 0 && math.Signbit(v)
+		return strconv.AppendFloat(dst, v, 'e', -1, 64), isFinite && !isNegativeZero
 	case time.Time:
 		if v.IsZero() {
 			return append(dst, "'0000-00-00'"...), true

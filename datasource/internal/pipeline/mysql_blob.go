@@ -31,17 +31,18 @@ func (b blob) appendLiteral(dst []byte) []byte {
 // firstPart returns the first part of b to encode. If b starts with a run that is worth quoting, it returns that run
 // and true. Otherwise it returns the bytes before the first such run, and false.
 func (b blob) firstPart() (part blob, quoted bool) {
-	for start, end := 0, 0; start < len(b); start = end + 1 {
-		for end = start; end < len(b) && quotable(b[end]); {
+	for start := 0; start < len(b); {
+		end := start
+		for end < len(b) && quotable(b[end]) {
 			end++
 		}
-		switch {
-		case end-start < minQuoted:
-		case start == 0:
-			return b[:end], true
-		default:
+		if end-start >= minQuoted {
+			if start == 0 {
+				return b[:end], true
+			}
 			return b[:start], false
 		}
+		start = end + 1 // Skip the short run, and the unquotable byte that ended it.
 	}
 	return b, false
 }

@@ -71,7 +71,7 @@ type Answers struct {
 
 // summary selects the count of affected rows and the last insert ID. A query is needed because the driver discards
 // these values for a write that is sent among queries.
-var summary = Part{dialect.Statement{SQL: "SELECT " + dialect.MySQLSummary + " LIMIT 1"}, true}
+var summary = Part{Statement: dialect.Statement{SQL: "SELECT " + dialect.MySQLSummary + " LIMIT 1"}, Literals: true}
 
 const summaryColumns = 2
 
@@ -92,7 +92,11 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	}
 	parts = append(parts, change.After...)
 	for _, part := range parts {
-		if args, err := wrap.BindInto(c.scratch.args[:], c.mysqlConn, part.Args); err != nil || !b.add(part, args) {
+		args, err := wrap.BindInto(c.scratch.args[:], c.mysqlConn, part.Args)
+		if err != nil {
+			return a, errors.ErrUnsupported
+		}
+		if !b.add(part, args) {
 			return a, errors.ErrUnsupported
 		}
 	}
@@ -104,15 +108,22 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	if !ok {
 		return a, errors.ErrUnsupported
 	}
-	results, err := c.sendBound(ctx, first, bound, len(parts)-1, c.scratch.readTexts)
+
+	queries := len(parts) - 1 // Every part except the write returns a result set.
+	results, err := c.sendBound(ctx, first, bound, queries, c.scratch.readTexts)
 	if errors.Is(err, driver.ErrSkip) {
 		return a, errors.ErrUnsupported
 	}
+
+	// The write has no result set. So if there are more results than Before queries, the write has succeeded.
 	n := len(change.Before)
 	a.Before = results[:min(n, len(results))]
 	a.Ran = len(results) > n
 	if err != nil {
-		a.Rejected = len(results) == n && (isOfAWrite(err) || !change.Summarized && isAboutData(err))
+		if len(results) == n {
+			// The error came from the write, or from the query that follows it.
+			a.Rejected = isOfAWrite(err) || (!change.Summarized && isAboutData(err))
+		}
 		a.Unbound = refusedExecute(err)
 		return a, err
 	}
@@ -137,9 +148,17 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 // errors, so they cannot come from the queries around it.
 func isOfAWrite(err error) bool {
 	const (
-		notNull, duplicate, outOfRange, noDefault, tooLong       = 1048, 1062, 1264, 1364, 1406
-		hasChildren, noParent, hasChildrenHidden, noParentHidden = 1451, 1452, 1217, 1216
-		checkOfMySQL, checkOfMariaDB                             = 3819, 4025
+		notNull           = 1048
+		duplicate         = 1062
+		outOfRange        = 1264
+		noDefault         = 1364
+		tooLong           = 1406
+		hasChildren       = 1451
+		noParent          = 1452
+		hasChildrenHidden = 1217
+		noParentHidden    = 1216
+		checkOfMySQL      = 3819
+		checkOfMariaDB    = 4025
 	)
 	switch wrap.MySQLNumber(err) {
 	case notNull, duplicate, outOfRange, noDefault, tooLong,
@@ -153,12 +172,28 @@ func isOfAWrite(err error) bool {
 // isAboutData reports whether err concerns values or constraints. The summary query reads no table, so it cannot cause
 // these errors.
 func isAboutData(err error) bool {
-	const dataException, constraintViolation = "22", "23"
+	// SQLSTATE classes.
+	const (
+		dataException       = "22"
+		constraintViolation = "23"
+	)
 	// These errors belong to other SQLSTATE classes.
-	const truncated, noDefault, wrongValue, checkViolated = 1265, 1364, 1366, 3819
+	const (
+		truncated     = 1265
+		noDefault     = 1364
+		wrongValue    = 1366
+		checkViolated = 3819
+	)
 	e, ok := errors.AsType[*mysql.MySQLError](err)
-	return ok && (slices.Contains([]string{dataException, constraintViolation}, string(e.SQLState[:2])) ||
-		slices.Contains([]uint16{truncated, noDefault, wrongValue, checkViolated}, e.Number))
+	if !ok {
+		return false
+	}
+	switch e.Number {
+	case truncated, noDefault, wrongValue, checkViolated:
+		return true
+	}
+	class := string(e.SQLState[:2])
+	return class == dataException || class == constraintViolation
 }
 
 // readSummary sets Affected and GeneratedKey from the result of summaryQuery.
@@ -182,5 +217,10 @@ func (c *scriptConn) Revert(ctx context.Context, change Change) (complete bool, 
 		rollback = "ROLLBACK"
 	}
 	warnings, err := c.results(ctx, rollback+"; SHOW WARNINGS LIMIT 64", nil, 1, readAll)
-	return err == nil && !slices.ContainsFunc(warnings[0], func(w []any) bool { return dialect.Text(w[1]) == incompleteRollback }), err
+	if err != nil {
+		return false, err
+	}
+	// The columns of SHOW WARNINGS are the level, the code and the message.
+	incomplete := slices.ContainsFunc(warnings[0], func(w []any) bool { return dialect.Text(w[1]) == incompleteRollback })
+	return !incomplete, nil
 }

@@ -18,7 +18,9 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 	// Do not pipeline with compression, because the driver then logs a warning for each additional result of a text.
 	options := cfg.FormatDSN()
 	options = options[strings.LastIndex(options, "/"):]
-	pipelines := !strings.Contains(options, "compress=true") && (cfg.MaxAllowedPacket <= 0 || cfg.MaxAllowedPacket >= minPacket)
+	compresses := strings.Contains(options, "compress=true")
+	hasSmallPackets := cfg.MaxAllowedPacket > 0 && cfg.MaxAllowedPacket < minPacket
+	pipelines := !compresses && !hasSmallPackets
 	own.MultiStatements = cfg.MultiStatements || pipelines
 	inner, err := mysql.NewConnector(own)
 	if err != nil {
@@ -29,7 +31,15 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 		own.MaxAllowedPacket = max(own.MaxAllowedPacket, mysql.NewConfig().MaxAllowedPacket)
 	}
 	roomy, err := mysql.NewConnector(own)
-	return mysqlConnector{inner, roomy, pipelines, cfg.MultiStatements, cfg.ClientFoundRows, formatOf(cfg), new(statementQuota)}, err
+	return mysqlConnector{
+		Connector: inner,
+		roomy:     roomy,
+		pipelines: pipelines,
+		scripts:   cfg.MultiStatements,
+		foundRows: cfg.ClientFoundRows,
+		format:    formatOf(cfg),
+		quota:     new(statementQuota),
+	}, err
 }
 
 // mysqlConnector is the connector that NewMySQL returns.
@@ -37,11 +47,14 @@ type mysqlConnector struct {
 	driver.Connector
 	// roomy is a second connector, whose packet limit is at least the driver's default.
 	roomy driver.Connector
-	// pipelines is true if connections implement Pipeline. scripts and foundRows are the DSN's original multiStatements
-	// and clientFoundRows options.
-	pipelines, scripts, foundRows bool
-	format                        argumentFormat
-	quota                         *statementQuota
+	// pipelines is true if connections implement Pipeline.
+	pipelines bool
+	// scripts is the DSN's original multiStatements option.
+	scripts bool
+	// foundRows is the DSN's clientFoundRows option.
+	foundRows bool
+	format    argumentFormat
+	quota     *statementQuota
 }
 
 // ForOwnStatements returns a connector for AT's own statements, such as those of a rollback. It ignores a small packet
@@ -58,8 +71,11 @@ func (c mysqlConnector) CountsFound() bool { return c.foundRows }
 
 func (c mysqlConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	inner, err := c.Connector.Connect(ctx)
-	if err != nil || !c.pipelines {
+	if err != nil {
 		return inner, err
+	}
+	if !c.pipelines {
+		return inner, nil
 	}
 	conn := &scriptConn{mysqlConn: inner.(mysqlConn), format: c.format, kept: keptStatements{quota: c.quota}}
 	if c.scripts {

@@ -78,10 +78,13 @@ func (c *scriptConn) checkInterpolation(ctx context.Context, query string, named
 		return nil
 	}
 	misread, err := c.evaluate(ctx, condition)
-	if err == nil && misread != "0" {
+	if err != nil {
+		return err
+	}
+	if misread != "0" {
 		return driver.ErrSkip
 	}
-	return err
+	return nil
 }
 
 func hasSemicolon(arg any) bool {
@@ -142,8 +145,11 @@ func (c singleConn) ExecContext(ctx context.Context, query string, args []driver
 		return nil, err
 	}
 	result, err := c.scriptConn.ExecContext(ctx, query, args)
-	if err != nil || IsSingle(query) || isCall(query) {
+	if err != nil {
 		return result, err
+	}
+	if IsSingle(query) || isCall(query) {
+		return result, nil
 	}
 	if all, ok := result.(mysql.Result); ok && len(all.AllRowsAffected()) > 1 {
 		return firstResult{all}, nil
@@ -179,7 +185,10 @@ func (c singleConn) QueryContext(ctx context.Context, query string, args []drive
 // prepared statement is closed rather than executed, because on MariaDB, Exec of a prepared SELECT never returns in
 // go-sql-driver/mysql 1.10.
 func (c singleConn) rejectScript(ctx context.Context, query string, args []driver.NamedValue) error {
-	if IsSingle(query) || len(args) > 0 && !c.format.interpolates {
+	if IsSingle(query) {
+		return nil
+	}
+	if len(args) > 0 && !c.format.interpolates {
 		// Without interpolation, the driver makes the caller prepare any statement that has arguments, so the server
 		// checks it anyway.
 		return nil

@@ -82,10 +82,14 @@ func (k *keptStatements) take(query string, args []any, earlier []keptUse) (use 
 			return use, false
 		}
 		use.slot = k.freeSlot()
-		if use.slot < 0 || slices.ContainsFunc(earlier, func(e keptUse) bool { return e.slot == use.slot }) {
+		if use.slot < 0 {
 			return use, false
 		}
-		k.slots[use.slot].key = keptKey{}
+		usedByThisText := slices.ContainsFunc(earlier, func(e keptUse) bool { return e.slot == use.slot })
+		if usedByThisText {
+			return use, false
+		}
+		k.slots[use.slot].key = keptKey{} // recordOutcome sets the key once the server has prepared the statement
 	}
 	k.clock++
 	k.slots[use.slot].usedAt = k.clock

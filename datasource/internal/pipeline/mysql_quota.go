@@ -54,8 +54,10 @@ func (q *statementQuota) update(c statementCount, now time.Time) {
 	// An idle connection cannot release its statements. So half of the limit must stay free even if all of the server's
 	// connections are idle Qiao connections with full caches. max_connections is capped at 1,000 here, because a higher
 	// setting says little about the real number of connections.
-	q.slots = min(c.limit/2/min(max(c.maxConnections, 1), 1000), maxKept)
-	q.credit = min(max(c.limit/2-c.used, 0), maxCredit)
+	connections := min(max(c.maxConnections, 1), 1000)
+	q.slots = min(c.limit/2/connections, maxKept)
+	roomBelowHalf := max(c.limit/2-c.used, 0)
+	q.credit = min(roomBelowHalf, maxCredit)
 	q.scarce = c.used >= c.limit/4*3
 	q.recountAt = now.Add(recountAfter)
 }
@@ -65,7 +67,10 @@ func (q *statementQuota) update(c statementCount, now time.Time) {
 func (q *statementQuota) claimRecount(holdsStatements bool, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !q.known || now.Before(q.recountAt) || !holdsStatements && q.credit > 0 {
+	if !q.known || now.Before(q.recountAt) {
+		return false
+	}
+	if !holdsStatements && q.credit > 0 {
 		return false
 	}
 	q.recountAt = now.Add(recountAfter)
@@ -153,7 +158,7 @@ func reportsOnPrevious(query string) bool {
 // near its limit.
 func (c *scriptConn) reviewQuota(ctx context.Context) {
 	q := c.kept.quota
-	holdsStatements := len(c.kept.slots) > 0 || c.cache != nil && c.cache.HasStatements()
+	holdsStatements := len(c.kept.slots) > 0 || (c.cache != nil && c.cache.HasStatements())
 	if q.claimRecount(holdsStatements, time.Now()) {
 		c.countStatements(ctx)
 	}
@@ -185,7 +190,8 @@ func (c *scriptConn) askForCount(ctx context.Context) (statementCount, error) {
 	used, usedErr := dialect.Int(answers[0][0][1])
 	limit, limitErr := dialect.Int(answers[1][0][0])
 	connections, connectionsErr := dialect.Int(answers[1][0][1])
-	return statementCount{int(used), int(limit), int(connections)}, errors.Join(usedErr, limitErr, connectionsErr)
+	count := statementCount{used: int(used), limit: int(limit), maxConnections: int(connections)}
+	return count, errors.Join(usedErr, limitErr, connectionsErr)
 }
 
 // releaseStatements deallocates the statements of both the connection's own cache and the caller's cache.

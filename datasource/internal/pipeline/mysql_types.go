@@ -59,10 +59,11 @@ func (a *ArgumentTypes) operandsOf(query string) map[int]bool {
 // MayKeep reports whether a prepared statement may be cached. That requires it to behave like a newly prepared
 // statement when it runs again with the same signature. types is the result of ArgumentTypes.Of.
 func MayKeep(query, types string) bool {
-	switch {
-	case strings.IndexByte(types, otherOperand) >= 0:
+	if strings.IndexByte(types, otherOperand) >= 0 {
 		return false
-	case strings.ContainsFunc(types, func(t rune) bool { return byte(t) >= textType }):
+	}
+	hasTextArgument := strings.ContainsFunc(types, func(t rune) bool { return byte(t) >= textType })
+	if hasTextArgument {
 		return sqlparse.IsReusable(query)
 	}
 	return true

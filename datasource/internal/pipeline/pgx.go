@@ -27,10 +27,13 @@ func (Pgx) Accepts(dialect.Statement) bool { return true }
 
 func (p Pgx) End(ctx context.Context, statement string) error {
 	tag, err := p.Exec(ctx, statement)
-	if err == nil && tag.String() != statement {
+	if err != nil {
+		return err
+	}
+	if tag.String() != statement { // PostgreSQL replies ROLLBACK to the COMMIT of a failed transaction.
 		return pgx.ErrTxCommitRollback
 	}
-	return err
+	return nil
 }
 
 func (p Pgx) Queries(ctx context.Context, begin bool, queries []dialect.Statement) ([][][]any, error) {
@@ -56,7 +59,8 @@ func (p Pgx) Queries(ctx context.Context, begin bool, queries []dialect.Statemen
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return nil, refusal // Return the server's error unwrapped, as a single statement would.
 	}
-	if err != nil && begin && pgconn.SafeToRetry(err) && ctx.Err() == nil {
+	mayRetry := err != nil && begin && pgconn.SafeToRetry(err) && ctx.Err() == nil
+	if mayRetry {
 		return nil, driver.ErrBadConn // Nothing was committed, so database/sql may retry on another connection.
 	}
 	return answers, err
@@ -68,21 +72,42 @@ func (p Pgx) CommitAfter(ctx context.Context, last dialect.Statement) (err, comm
 	batch.Queue("COMMIT")
 	results := p.SendBatch(ctx, &batch)
 	_, err = results.Exec()
-	// SafeToRetry is also true if the connection broke while pgx waited for the response. The COMMIT may have succeeded
-	// in that case, so exclude ErrConnClosed.
-	if err != nil && (wrap.RefusedByPostgreSQL(err) || pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed)) {
+	if err != nil && certainlyNotCommitted(err) {
 		_ = results.Close() // Close returns the same error again
 		return err, nil
 	}
+
+	commitErr = err // After any other error, the outcome is unknown.
 	if err == nil {
-		var tag pgconn.CommandTag
-		tag, err = results.Exec()
-		if err == nil && tag.String() != "COMMIT" {
-			err = pgx.ErrTxCommitRollback
-		}
+		commitErr = readCommitResult(results)
 	}
-	if closed := results.Close(); err != nil && closed != nil {
-		err = fmt.Errorf("%w (%w)", err, closed)
+	closeErr := results.Close()
+	if commitErr != nil && closeErr != nil {
+		return nil, fmt.Errorf("%w (%w)", commitErr, closeErr)
 	}
-	return nil, err
+	return nil, commitErr
+}
+
+// certainlyNotCommitted reports whether err, the error of a statement in a batch, proves that the COMMIT after that
+// statement has not run.
+func certainlyNotCommitted(err error) bool {
+	if wrap.RefusedByPostgreSQL(err) {
+		return true
+	}
+	// SafeToRetry is also true if the connection broke while pgx waited for the response. The COMMIT may have succeeded
+	// in that case, so exclude ErrConnClosed.
+	return pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed)
+}
+
+// readCommitResult reads the next result of a batch, which must be the result of COMMIT. It returns an error if the
+// server has rolled back instead.
+func readCommitResult(results pgx.BatchResults) error {
+	tag, err := results.Exec()
+	if err != nil {
+		return err
+	}
+	if tag.String() != "COMMIT" {
+		return pgx.ErrTxCommitRollback
+	}
+	return nil
 }

@@ -27,13 +27,17 @@ var pinnedTo = regexp.MustCompile(`locked (?:to hostgroup|on HG) (\d+)`)
 // query again.
 func withHint[T any](c *pinnedConn, query string, send func(string) (T, error)) (T, error) {
 	result, err := send(c.hint + query)
-	if n := wrap.MySQLNumber(err); c.hint == "" && (n == 9005 || n == 9006) {
-		if group := pinnedTo.FindStringSubmatch(err.Error()); group != nil {
-			c.hint = "/* hostgroup=" + group[1] + " */ "
-			return send(c.hint + query)
-		}
+	number := wrap.MySQLNumber(err)
+	rejectedAsPinned := number == 9005 || number == 9006
+	if !rejectedAsPinned || c.hint != "" {
+		return result, err
 	}
-	return result, err
+	match := pinnedTo.FindStringSubmatch(err.Error())
+	if match == nil {
+		return result, err
+	}
+	c.hint = "/* hostgroup=" + match[1] + " */ "
+	return send(c.hint + query)
 }
 
 func (c *pinnedConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {

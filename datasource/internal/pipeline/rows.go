@@ -57,10 +57,11 @@ func (s *scratch) readTexts(rows driver.Rows) (all [][]any, err error) {
 	values := slices.Grow(s.row[:0], width)[:width]
 	all = s.takeRoomForRow()
 	for {
-		switch err := rows.Next(values); {
-		case errors.Is(err, io.EOF):
+		err := rows.Next(values)
+		if errors.Is(err, io.EOF) {
 			return all, nil
-		case err != nil:
+		}
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, withTexts(values))

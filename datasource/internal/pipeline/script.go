@@ -67,10 +67,14 @@ func (c *scriptConn) Bind(ctx context.Context, query string, args []driver.Named
 	}
 	// Leave unusual arguments to the driver, so that the application gets the driver's own error messages. Also leave
 	// it any statement that uses ROW_COUNT, which the preceding SET would reset.
-	if slices.ContainsFunc(args, func(arg driver.NamedValue) bool { return arg.Name != "" }) ||
-		strings.Count(query, "?") != len(args) || strings.Contains(strings.ToUpper(query), "ROW_COUNT") {
+	hasNamedArgument := slices.ContainsFunc(args, func(arg driver.NamedValue) bool { return arg.Name != "" })
+	if hasNamedArgument || strings.Count(query, "?") != len(args) {
 		return Bound{}, false
 	}
+	if strings.Contains(strings.ToUpper(query), "ROW_COUNT") {
+		return Bound{}, false
+	}
+
 	c.ReviewQuota(ctx, query)
 	b := binder{argumentFormat: c.format, kept: &c.kept}
 	if !b.add(Part{Statement: dialect.Statement{SQL: query}}, args) {
@@ -118,7 +122,7 @@ func (c *scriptConn) execScript(ctx context.Context, statements []string, args [
 	if len(all.AllRowsAffected()) < len(statements) {
 		return nil, errTruncated
 	}
-	return resultFrom{all, len(statements) - 1}, nil
+	return resultFrom{Result: all, first: len(statements) - 1}, nil
 }
 
 // resultFrom hides the results of the first statements of a text.
@@ -131,7 +135,8 @@ func (r resultFrom) AllRowsAffected() []int64  { return r.Result.AllRowsAffected
 func (r resultFrom) AllLastInsertIds() []int64 { return r.Result.AllLastInsertIds()[r.first:] }
 
 func (c *scriptConn) QueryScript(ctx context.Context, statements ...string) ([]any, error) {
-	rows, err := c.mysqlConn.QueryContext(ctx, strings.Join(append(c.bound.release(), statements...), "; "), nil)
+	script := strings.Join(append(c.bound.release(), statements...), "; ")
+	rows, err := c.mysqlConn.QueryContext(ctx, script, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -38,16 +38,18 @@ func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.R
 			}
 			seen[id] = true
 			child, err := lookup(key)
-			if err == nil && key.Policies && updated != nil {
+			switch {
+			case err != nil: // The lookup's error is the refusal.
+			case key.Policies && updated != nil:
 				err = HiddenCascade(key)
-			} else if err == nil {
+			default:
 				err = Target{Table: child, Statement: change}.CheckUndoable()
 			}
 			if err != nil {
-				all = append(all, CascadeRefusal{name, err})
-			} else {
-				walk(child, change.Set)
+				all = append(all, CascadeRefusal{Table: name, Err: err})
+				continue
 			}
+			walk(child, change.Set)
 		}
 	}
 	walk(table, updated)

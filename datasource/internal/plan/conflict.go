@@ -39,7 +39,9 @@ func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 	for _, key := range t.Table.Unique {
 		inexact := slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool { return unknownPart(t.Table, u) != "" })
 		if inexact && st.Conflict == sqlparse.Skip {
-			if _, generated, err := p.insertedKeys(t); err == nil && generated < 0 {
+			_, generated, err := p.insertedKeys(t)
+			allKeysKnown := err == nil && generated < 0
+			if allKeysKnown {
 				continue // No search is needed. A skipped row is recognized by the absence of its primary key afterwards.
 			}
 		}
@@ -85,13 +87,18 @@ func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (
 			continue
 		}
 		value, why := p.uniqueValue(t, u, valueOf(t.InsertColumns(), row, u.Name+u.Folds))
-		switch {
-		case why != "" && (u.Folds == "" || !caps.ReturnsImages):
+		if why != "" {
+			// An index on lower(column) may be left unsearched if the server returns images.
+			if u.Folds != "" && caps.ReturnsImages {
+				return Conflict{}, nil
+			}
 			return c, refuse(why)
-		case why != "", value == nil && !key.NullsEqual:
-			return Conflict{}, nil
 		}
-		c.Columns, c.Values = append(c.Columns, u), append(c.Values, value)
+		if value == nil && !key.NullsEqual {
+			return Conflict{}, nil // NULL and a newly generated value conflict with no row
+		}
+		c.Columns = append(c.Columns, u)
+		c.Values = append(c.Values, value)
 	}
 	if len(c.Values) == 0 && !caps.ReturnsImages {
 		return c, c.Inexact
@@ -102,7 +109,8 @@ func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (
 // unknownPart returns the reason why a new row's value in a part of a unique index cannot be known before the row is
 // inserted. It returns "" if the value can be known.
 func unknownPart(table *schema.Table, u schema.UniqueColumn) string {
-	switch c, _ := table.Column(u.Name); {
+	c, _ := table.Column(u.Name)
+	switch {
 	case u.Name == "" && u.Folds == "":
 		return "it holds an expression"
 	case c.Generated:
@@ -122,8 +130,10 @@ func (p Plan) uniqueValue(t Target, u schema.UniqueColumn, v sqlparse.Value) (va
 	if dialect.Plain(value) == nil {
 		value = nil
 	}
-	if v.Kind == sqlparse.ValueDefault || value == nil && !c.Nullable && !c.AutoIncrement &&
-		t.Statement.Conflict == sqlparse.Replace && p.Dialect.Capabilities().ReplaceDefaultsNull {
+	// On some servers, a REPLACE stores the column's default if it is given NULL for a NOT NULL column.
+	nullInNotNullColumn := value == nil && !c.Nullable && !c.AutoIncrement
+	nullMeansDefault := nullInNotNullColumn && t.Statement.Conflict == sqlparse.Replace && p.Dialect.Capabilities().ReplaceDefaultsNull
+	if v.Kind == sqlparse.ValueDefault || nullMeansDefault {
 		value = c.Default
 		if value == nil && u.Defaults && !c.AutoIncrement {
 			return nil, "the column " + u.Name + " gets its default; give it a value"
@@ -156,10 +166,11 @@ func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (stri
 			value = "lower(" + value + ")"
 		case u.Prefix > 0:
 			length := strconv.Itoa(u.Prefix)
-			if begins, text := prefixPattern(c, u.Prefix, s.Values[i]); text {
-				// Add a LIKE condition, because the server cannot use the index for LEFT().
+			if pattern, ok := prefixPattern(c, u.Prefix, s.Values[i]); ok {
+				// Add a LIKE condition, because the server cannot use the index for LEFT(). Its argument goes before
+				// arg.
 				conditions[i] = name + " LIKE ? ESCAPE '|' AND "
-				args = append(args[:len(args)-1], begins, arg)
+				args = append(args[:len(args)-1], pattern, arg)
 			}
 			name = "LEFT(" + name + ", " + length + ")"
 			value = "LEFT(" + value + ", " + length + ")"

@@ -13,14 +13,14 @@ import (
 // If the statement uses a table with counters but is not a debit, fallback gives the reason.
 func (p Plan) Debit() (ok bool, fallback string) {
 	for _, t := range p.Targets {
-		switch {
-		case len(t.Table.Counters) == 0 || p.LocksOnly:
-		case p.indirect(t):
-			return false, "it goes through a view, a join or a WITH clause"
-		default:
-			fallback = counter.Fallback(t.Table, t.Statement, p.givenText)
-			return fallback == "", fallback
+		if len(t.Table.Counters) == 0 || p.LocksOnly {
+			continue
 		}
+		if p.indirect(t) {
+			return false, "it goes through a view, a join or a WITH clause"
+		}
+		fallback = counter.Fallback(t.Table, t.Statement, p.givenText)
+		return fallback == "", fallback
 	}
 	return false, ""
 }
@@ -43,11 +43,14 @@ func (p Plan) CounterAdvice() string {
 // Threshold reports whether the statement is an UPDATE of rows whose counters have reached a limit, as with WHERE stock
 // <= 0. It has to wait for other transactions' pending debits only if it matches their row. See counter.Threshold.
 func (p Plan) Threshold() bool {
-	if len(p.Targets) != 1 || p.LocksOnly || p.Statement.Kind != sqlparse.Update || p.Statement.Joined != nil || p.Strategy == WritableCTE {
+	if len(p.Targets) != 1 || p.LocksOnly || p.Statement.Kind != sqlparse.Update {
 		return false
 	}
 	t := p.Targets[0]
-	return len(t.Table.Counters) > 0 && t.View == nil && counter.Threshold(t.Table, t.Statement, p.givenText)
+	if p.indirect(t) || len(t.Table.Counters) == 0 {
+		return false
+	}
+	return counter.Threshold(t.Table, t.Statement, p.givenText)
 }
 
 // givenText returns the argument of a placeholder, or the value of a literal, as text.

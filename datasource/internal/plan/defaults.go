@@ -18,12 +18,20 @@ const maxPlaceholders = 65535
 // computed default such as UUID(). firstInsert then rewrites the statement, either to return its rows, or to spell out
 // all values by which the rows are found.
 func (p Plan) firstInsert() (Plan, error) {
-	t, caps := p.Targets[0], p.Dialect.Capabilities()
-	st, defaults := t.Statement, usedDefaults(t)
+	t := p.Targets[0]
+	caps := p.Dialect.Capabilities()
+	st := t.Statement
+	defaults := usedDefaults(t)
+	if !t.keyless() && len(defaults) == 0 {
+		return p.insert() // The statement needs no rewriting.
+	}
+	// Nor is it rewritten if it already returns its rows to AT, goes through a view, or has an auto-increment key.
+	if st.Head != "" || t.View != nil || omittedGenerated(t) >= 0 {
+		return p.insert()
+	}
+
 	plain := st.Conflict == 0
 	switch {
-	case !t.keyless() && len(defaults) == 0, st.Head != "", t.View != nil, omittedGenerated(t) >= 0:
-		return p.insert()
 	case caps.InsertReturns && (t.keyless() || plain):
 		st = st.WithReturning()
 	case st.Selected != nil && plain:
@@ -36,11 +44,12 @@ func (p Plan) firstInsert() (Plan, error) {
 		if len(defaults) == 0 {
 			break
 		}
-		if with, err := st.WithDefaults(p.Dialect.Parse, t.InsertColumns(), defaults); err == nil {
-			st = with
+		if rewritten, err := st.WithDefaults(p.Dialect.Parse, t.InsertColumns(), defaults); err == nil {
+			st = rewritten
 		}
 	}
-	p.Statement, p.Targets = st, []Target{{Table: t.Table, Statement: st}}
+	p.Statement = st
+	p.Targets = []Target{{Table: t.Table, Statement: st}}
 	return p.insert()
 }
 
@@ -50,9 +59,13 @@ func usedDefaults(t Target) map[string]string {
 	used := maps.Clone(t.Table.Defaults)
 	maps.DeleteFunc(used, func(name, _ string) bool {
 		c, _ := t.Table.Column(name)
+		if c.Default != nil {
+			return true // The default is a constant.
+		}
 		columns := t.InsertColumns()
-		takes := func(row []sqlparse.Value) bool { return valueOf(columns, row, name).Kind == sqlparse.ValueDefault }
-		return c.Default != nil || containsFold(columns, name) && !slices.ContainsFunc(t.Statement.Rows, takes)
+		takesDefault := func(row []sqlparse.Value) bool { return valueOf(columns, row, name).Kind == sqlparse.ValueDefault }
+		everyRowGivesValue := containsFold(columns, name) && !slices.ContainsFunc(t.Statement.Rows, takesDefault)
+		return everyRowGivesValue
 	})
 	return used
 }
@@ -76,8 +89,9 @@ func (p Plan) WithValues(rows [][]any) (_ Plan, text string, err error) {
 		" VALUES " + row + strings.Repeat(", "+row, len(rows)-1)
 	in := p.Input
 	in.Statement, err = p.Dialect.Parse(text, 0)
-	if err == nil {
-		p, err = New(in)
+	if err != nil {
+		return p, text, err
 	}
+	p, err = New(in)
 	return p, text, err
 }

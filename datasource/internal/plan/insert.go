@@ -39,7 +39,8 @@ func (p Plan) WithRows(rows [][]sqlparse.Value) (Plan, error) {
 // WithZeroKey refines an AskZero plan. stored is true if the session stores 0 in an AUTO_INCREMENT column, instead of
 // generating a key.
 func (p Plan) WithZeroKey(stored bool) (Plan, error) {
-	p.zeroKnown, p.zeroIsKey = true, stored
+	p.zeroKnown = true
+	p.zeroIsKey = stored
 	return p.insert()
 }
 
@@ -120,12 +121,21 @@ func keyExpressions(t Target) (all []Position) {
 	columns := t.InsertColumns()
 	for i, row := range t.Statement.Rows {
 		for j, v := range row[:min(len(row), len(columns))] {
-			if v.Expr.SQL != "" && (t.keyless() || t.Table.IsKey(columns[j]) || t.Statement.Conflict != 0 && t.Table.IsUnique(columns[j])) {
-				all = append(all, Position{i, j})
+			if v.Expr.SQL != "" && t.findsRowsBy(columns[j]) {
+				all = append(all, Position{Row: i, Column: j})
 			}
 		}
 	}
 	return all
+}
+
+// findsRowsBy reports whether AT needs the value of a column in order to find the rows of an INSERT.
+func (t Target) findsRowsBy(column string) bool {
+	if t.keyless() || t.Table.IsKey(column) {
+		return true
+	}
+	isUpsert := t.Statement.Conflict != 0
+	return isUpsert && t.Table.IsUnique(column)
 }
 
 // insertSelect chooses the strategy of an INSERT … SELECT without RETURNING. A plain INSERT with generated keys uses
@@ -135,9 +145,12 @@ func (p Plan) insertSelect() (Plan, error) {
 	volatile := t.Statement.Selected.Once
 	if t.Statement.Conflict != 0 {
 		volatile = cmp.Or(volatile, t.Statement.Selected.Choice)
-	} else if p.Generated = omittedGenerated(t); p.Generated >= 0 {
-		p.Strategy = InsertByRange
-		return p, nil
+	} else {
+		p.Generated = omittedGenerated(t)
+		if p.Generated >= 0 {
+			p.Strategy = InsertByRange
+			return p, nil
+		}
 	}
 	p.Strategy = SelectRows
 	if volatile != "" {
@@ -163,16 +176,22 @@ func (p Plan) insertByKeys() (_ Plan, err error) {
 	t := p.Targets[0]
 	p.Strategy = InsertByKeys
 	p.Keys, p.Generated, err = p.insertedKeys(t)
-	switch {
-	case err == nil && p.selected && p.Generated >= 0:
+	if err != nil {
+		isPlainInsert := t.Statement.Conflict == 0
+		if isPlainInsert && p.Dialect.Capabilities().AutoIncrement && omittedGenerated(t) >= 0 {
+			// InsertByRange does not need the other columns of the key, so it does not matter that they are unknown.
+			p.Strategy = InsertByRange
+			p.Generated = omittedGenerated(t)
+			return p, nil
+		}
+		return p, err
+	}
+	if p.selected && p.Generated >= 0 {
 		// The server does not know the number of rows of an INSERT … SELECT in advance, so the generated keys may have
 		// gaps.
 		p.Strategy = InsertByRange
-	case err != nil && t.Statement.Conflict == 0 && p.Dialect.Capabilities().AutoIncrement && omittedGenerated(t) >= 0:
-		// InsertByRange does not need the other columns of the key.
-		p.Strategy, p.Generated, err = InsertByRange, omittedGenerated(t), nil
 	}
-	return p, err
+	return p, nil
 }
 
 // insertedKeys returns the primary key of each row of an INSERT. generated is the position of the key column that the
@@ -185,9 +204,11 @@ func (p Plan) insertedKeys(t Target) (keys [][]any, generated int, err error) {
 			return nil, 0, err
 		}
 		for j, name := range t.Table.PrimaryKey {
-			if key[j] == nil && i == 0 {
+			// The first row decides which column is generated. All other rows must agree with it.
+			isGenerated := key[j] == nil
+			if isGenerated && i == 0 {
 				generated = j
-			} else if (key[j] == nil) != (generated == j) {
+			} else if isGenerated != (generated == j) {
 				return nil, 0, keyUnknown(name, "some rows give it and some leave it to the database")
 			}
 		}
@@ -225,7 +246,8 @@ func (p Plan) keyValue(c schema.Column, v sqlparse.Value) (any, error) {
 	if v.Kind == sqlparse.ValueDefault {
 		value = c.Default
 	}
-	switch _, isTime := value.(time.Time); {
+	_, isTime := value.(time.Time)
+	switch {
 	case v.Kind == sqlparse.ValueExpr:
 		return nil, keyUnknown(c.Name, "it is computed by the database; compute it first and pass it as an argument")
 	case value == nil && !c.AutoIncrement:

@@ -19,13 +19,16 @@ func noKey(table *schema.Table, detail string) error {
 // checkKeyless refuses most changes of a table without a primary key. It allows only an INSERT that a rollback can undo
 // by deleting any rows with the same values.
 func checkKeyless(t Target) error {
-	table, st, stored := t.Table, t.Statement, t.StoredColumns()
+	table := t.Table
+	st := t.Statement
+	stored := t.StoredColumns()
+	mayChangeRows := st.Conflict != 0 && st.Conflict != sqlparse.Skip
 	switch {
 	case t.View != nil:
 		return fmt.Errorf("the view %s: %w: name the table %s itself", t.View.Name, meta.ErrNoPrimaryKey, table.Name)
 	case st.Kind != sqlparse.Insert:
 		return noKey(table, "")
-	case st.Conflict != 0 && st.Conflict != sqlparse.Skip && len(table.Unique) > 0:
+	case mayChangeRows && len(table.Unique) > 0:
 		return noKey(table, ", and the INSERT may change existing rows")
 	case len(table.Cascades(nil)) > 0:
 		return noKey(table, ", and foreign keys would change other rows when a rollback deletes the new ones")
@@ -44,11 +47,13 @@ func (t Target) StoredColumns() []schema.Column {
 
 // insertKeyless chooses the strategy of an INSERT into a table without a primary key.
 func (p Plan) insertKeyless() (Plan, error) {
-	t, caps := p.Targets[0], p.Dialect.Capabilities()
+	t := p.Targets[0]
+	caps := p.Dialect.Capabilities()
+	hasReturning := t.Statement.Head != ""
 	switch {
 	case caps.ReturnsImages:
 		p.Strategy = Returning
-	case t.Statement.Head != "" && !(caps.TriggersAssignLate && mayAssignOnInsert(t.Table)):
+	case hasReturning && !(caps.TriggersAssignLate && mayAssignOnInsert(t.Table)):
 		p.Strategy = KeylessReturning
 	case t.Statement.Conflict != 0 && (len(t.Table.Unique) > 0 || t.Statement.Selected != nil):
 		return p, noKey(t.Table, ", and the server does not say which rows the INSERT skips")
@@ -87,14 +92,19 @@ func (p Plan) predicted() (Plan, error) {
 			if generated && i == 0 {
 				p.Generated = j
 			}
-			switch b, isBytes := value.([]byte); {
-			case v.Kind == sqlparse.ValueExpr, v.Kind == sqlparse.ValueDefault && computed, generated != (p.Generated == j):
+			isComputed := v.Kind == sqlparse.ValueExpr || (v.Kind == sqlparse.ValueDefault && computed)
+			disagreesWithFirstRow := generated != (p.Generated == j) // a column must be generated for all rows or for none
+			b, isBytes := value.([]byte)
+			switch {
+			case isComputed || disagreesWithFirstRow:
 				return p, noKey(t.Table, ", and the value of column "+c.Name+" is not known unless it is an argument")
 			case v.Kind == sqlparse.ValueDefault:
 				values[j] = c.Default
 			case v.Kind == sqlparse.ValueLiteral:
 				values[j] = dialect.Literal{Value: value}
-			case !isBytes || b != nil:
+			case isBytes && b == nil:
+				values[j] = nil // A nil []byte means NULL.
+			default:
 				values[j] = value
 			}
 		}

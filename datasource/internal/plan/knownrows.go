@@ -70,8 +70,11 @@ func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 			if asSpelled {
 				value, err = Stored(p.Dialect, c, dialect.Plain(p.Given(v)))
 			}
-			if err != nil || value == nil || t.Statement.Kind == sqlparse.Insert && p.generates(c, value) {
-				return image.Image{}, false
+			if err != nil || value == nil {
+				return image.Image{}, false // The statement gives no usable value.
+			}
+			if t.Statement.Kind == sqlparse.Insert && p.generates(c, value) {
+				return image.Image{}, false // The database generates the key.
 			}
 			exact = exact && certain
 			known.Rows[i] = append(known.Rows[i], image.Field{Name: c.Name, Type: c.JDBCType, Key: true, Value: value})

@@ -66,11 +66,14 @@ func comparesIntegers(t Target) bool {
 	st := t.Statement
 	bounds := 0
 	for _, c := range st.Conditions {
-		if names := slices.Concat(c.Lower, c.Upper); len(c.Other) == 0 && len(names) == 1 && t.hasType(names[0], integerTypes) {
+		names := slices.Concat(c.Lower, c.Upper)
+		isSingleBound := len(c.Other) == 0 && len(names) == 1
+		if isSingleBound && t.hasType(names[0], integerTypes) {
 			bounds++
 		}
 	}
-	return bounds > 0 && bounds+len(st.Equalities) == len(st.Conditions) && !st.WhereDivides
+	othersAreEqualities := bounds+len(st.Equalities) == len(st.Conditions)
+	return bounds > 0 && othersAreEqualities && !st.WhereDivides
 }
 
 var (
@@ -82,7 +85,8 @@ var (
 // counts as "int".
 func (t Target) hasType(column string, types []string) bool {
 	c, _ := t.Table.Column(column)
-	return slices.Contains(types, c.DatabaseType[:strings.IndexAny(c.DatabaseType+" ", "( ")])
+	end := strings.IndexAny(c.DatabaseType+" ", "( ")
+	return slices.Contains(types, c.DatabaseType[:end])
 }
 
 // isPlainText reports whether text is ASCII without backslashes. The server then reads it the same way in every

@@ -25,10 +25,11 @@ const maxNamedRows = 100_000
 // Listed returns the rows that an INSERT writes to a target: the rows of its VALUES list, or the result of its query if
 // the plan has been refined with that.
 func (p Plan) Listed(t Target) sqlparse.Listed {
-	if st := t.Statement; st.Listed == nil || p.evaluated && len(st.Rows) > 0 {
+	st := t.Statement
+	if st.Listed == nil || (p.evaluated && len(st.Rows) > 0) {
 		return sqlparse.Listed{Rows: st.Rows, Conflict: st.Conflict}
 	}
-	return *t.Statement.Listed
+	return *st.Listed
 }
 
 // NamesSeveral reports whether the statement may name more than one row of the target.
@@ -46,10 +47,13 @@ func (p Plan) Names(t Target) (names []Conflict) {
 	}
 	for _, key := range t.Table.Unique {
 		for i, row := range p.Listed(t).Rows {
-			if c, err := p.conflictIn(t, key, row); err == nil && c.Inexact == nil && len(c.Values) > 0 {
-				c.Row, c.Primary = i, isPrimary(t.Table, key)
-				names = append(names, c)
+			c, err := p.conflictIn(t, key, row)
+			if err != nil || c.Inexact != nil || len(c.Values) == 0 {
+				continue // The row gives no complete value for this index.
 			}
+			c.Row = i
+			c.Primary = isPrimary(t.Table, key)
+			names = append(names, c)
 		}
 	}
 	return names
@@ -115,16 +119,24 @@ func elementsOf(array any) (elements []any) {
 		array = string(raw)
 	}
 	if text, ok := array.(string); ok {
-		for _, element := range arrayElement.FindAllString(text, -1) {
-			if element[0] == '"' {
-				elements = append(elements, escapedByte.ReplaceAllString(element[1:len(element)-1], "$1"))
-			} else if !strings.EqualFold(element, "NULL") {
-				elements = append(elements, element)
-			}
-		}
-	} else if v := reflect.ValueOf(array); v.Kind() == reflect.Slice || v.Kind() == reflect.Array {
+		return parseArrayText(text)
+	}
+	if v := reflect.ValueOf(array); v.Kind() == reflect.Slice || v.Kind() == reflect.Array {
 		for i := range v.Len() {
 			elements = append(elements, v.Index(i).Interface())
+		}
+	}
+	return elements
+}
+
+// parseArrayText returns the elements of a PostgreSQL array in text form, such as {1,"a b",NULL}. It omits NULL.
+func parseArrayText(text string) (elements []any) {
+	for _, element := range arrayElement.FindAllString(text, -1) {
+		if element[0] == '"' {
+			unquoted := element[1 : len(element)-1]
+			elements = append(elements, escapedByte.ReplaceAllString(unquoted, "$1"))
+		} else if !strings.EqualFold(element, "NULL") {
+			elements = append(elements, element)
 		}
 	}
 	return elements

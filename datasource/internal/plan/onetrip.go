@@ -35,23 +35,31 @@ type OneTrip struct {
 // The statement then runs before AT has checked its images, and may have to be rolled back. So it must change only a
 // few rows, have no effect that survives a rollback, and not set the last insert ID explicitly.
 func (p Plan) OneTrip() (OneTrip, bool) {
-	if !p.Dialect.Capabilities().OneTrip || p.Strategy != Images && p.Strategy != InsertByKeys || p.evaluated || p.selected {
+	if !p.Dialect.Capabilities().OneTrip || p.evaluated || p.selected {
+		return OneTrip{}, false
+	}
+	if p.Strategy != Images && p.Strategy != InsertByKeys {
 		return OneTrip{}, false
 	}
 	t := p.Targets[0]
 	st := p.Statement
-	if t.View != nil || st.Joined != nil || st.Selected != nil || st.Returns || st.Ignores || st.Conflict != 0 ||
-		len(t.Cascades()) > 0 || len(t.Table.Unproven) > 0 || p.FiresTriggers() || slices.ContainsFunc(st.Calls, mayBeStored) ||
-		st.ChangesSession || st.UsesInsertID {
+	isIndirect := t.View != nil || st.Joined != nil || st.Selected != nil
+	hasExtraClauses := st.Returns || st.Ignores || st.Conflict != 0
+	if isIndirect || hasExtraClauses || p.mayHaveSideEffects(t) {
 		return OneTrip{}, false
 	}
+
 	if st.Kind == sqlparse.Insert {
 		return p.insertInOneTrip(t)
 	}
 	key := p.namingKey(t)
-	if key == nil || st.Kind == sqlparse.Delete {
-		return OneTrip{}, key != nil
+	if key == nil {
+		return OneTrip{}, false
 	}
+	if st.Kind == sqlparse.Delete {
+		return OneTrip{}, true // A DELETE needs no after image query.
+	}
+
 	// Use the statement's own comparisons, so that the after image query locks no additional rows.
 	conditions := make([]string, 0, 4)
 	var args []any
@@ -65,7 +73,19 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 			args = append(args, p.Given(v))
 		}
 	}
-	return OneTrip{After: dialect.Statement{SQL: p.imageWhere(t, strings.Join(conditions, " AND ")), Args: args}, Summarized: summarizes(t)}, true
+	after := dialect.Statement{SQL: p.imageWhere(t, strings.Join(conditions, " AND ")), Args: args}
+	return OneTrip{After: after, Summarized: summarizes(t)}, true
+}
+
+// mayHaveSideEffects reports whether the statement may do more than change rows of t, through foreign keys,
+// triggers, stored functions or the state of the session. It also returns true if the table has NOT VALID
+// constraints.
+func (p Plan) mayHaveSideEffects(t Target) bool {
+	if len(t.Cascades()) > 0 || len(t.Table.Unproven) > 0 || p.FiresTriggers() {
+		return true
+	}
+	st := p.Statement
+	return slices.ContainsFunc(st.Calls, mayBeStored) || st.ChangesSession || st.UsesInsertID
 }
 
 // builtIn lists built-in functions that are common in writes. The parser already omits the most frequent functions from
@@ -119,14 +139,20 @@ func (p Plan) namingIndex(t Target, columns []string) (key []sqlparse.Equality, 
 	rows := 1
 	for _, name := range columns {
 		c, _ := t.Table.Column(name)
-		if e := equalityOf(st, name); len(e.Values) > 0 && p.keeps(st, name) && !c.Generated && !c.OnUpdate {
+		e := equalityOf(st, name)
+		if len(e.Values) == 0 {
+			continue
+		}
+		staysUnchanged := p.keeps(st, name) && !c.Generated && !c.OnUpdate
+		if staysUnchanged {
 			key = append(key, e)
-			rows = min(rows*len(e.Values), maxKnownRows+1)
+			rows = min(rows*len(e.Values), maxKnownRows+1) // capped to avoid an overflow
 		}
 	}
 	// The after image query must not lock more rows than the statement does. A single row stays locked even if it fails
 	// further conditions. With several rows, the query would also lock the rows that fail them.
-	locksNoMore := rows == 1 || st.Kind == sqlparse.Delete || len(st.Conditions) == len(key) && st.Limit.SQL == ""
+	selectsOnlyByKey := len(st.Conditions) == len(key) && st.Limit.SQL == ""
+	locksNoMore := rows == 1 || st.Kind == sqlparse.Delete || selectsOnlyByKey
 	return key, len(key) == len(columns) && rows <= maxKnownRows && locksNoMore
 }
 
@@ -147,8 +173,9 @@ func (p Plan) keeps(st *sqlparse.Statement, column string) bool {
 		if !strings.EqualFold(name, column) || st.SetTo[i].Kind == sqlparse.ValueSame {
 			continue
 		}
-		asked, given := equalityOf(st, column).Values, p.Given(st.SetTo[i])
-		if len(asked) != 1 || given == nil || !reflect.DeepEqual(given, p.Given(asked[0])) {
+		required := equalityOf(st, column).Values
+		assigned := p.Given(st.SetTo[i])
+		if len(required) != 1 || assigned == nil || !reflect.DeepEqual(assigned, p.Given(required[0])) {
 			return false
 		}
 	}
@@ -159,11 +186,18 @@ func (p Plan) keeps(st *sqlparse.Statement, column string) bool {
 func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 	d := p.Dialect
 	n := len(p.Keys)
-	if n == 0 || n > maxKnownRows || n > 1 && !d.Capabilities().UnionLookups || p.Generated >= 0 && len(t.Table.PrimaryKey) > 1 {
+	if n == 0 || n > maxKnownRows {
+		return trip, false
+	}
+	if n > 1 && !d.Capabilities().UnionLookups {
+		return trip, false
+	}
+	generatesKey := p.Generated >= 0
+	if generatesKey && len(t.Table.PrimaryKey) > 1 {
 		return trip, false
 	}
 	trip, ok = p.insertID(t)
-	if !ok || p.Generated >= 0 && !trip.GeneratesID {
+	if !ok || (generatesKey && !trip.GeneratesID) {
 		return trip, false
 	}
 	if trip.GeneratesID && slices.ContainsFunc(t.Table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen }) {
@@ -173,12 +207,13 @@ func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 	// Use one SELECT per key. For a list of keys, the optimizer may scan the table and lock other rows.
 	parts := make([]string, n)
 	for i := range parts {
-		if p.Generated >= 0 {
+		if generatesKey {
 			parts[i] = p.imageWhere(t, d.Quote(t.Table.PrimaryKey[0])+" = "+d.(dialect.KeyNamer).GeneratedKey(i))
 			continue
 		}
 		where, args := d.WhereKeys("", t.Table, p.Keys[i:i+1])
-		parts[i], trip.After.Args = p.imageWhere(t, where), append(trip.After.Args, args...)
+		parts[i] = p.imageWhere(t, where)
+		trip.After.Args = append(trip.After.Args, args...)
 	}
 	trip.After.SQL = d.UnionAll(parts)
 	trip.Summarized = summarizes(t)
@@ -192,18 +227,22 @@ func (p Plan) insertID(t Target) (trip OneTrip, certain bool) {
 	if i < 0 {
 		return trip, true
 	}
-	name, columns := t.Table.Columns[i].Name, t.InsertColumns()
+	name := t.Table.Columns[i].Name
+	columns := t.InsertColumns()
 	if !containsFold(columns, name) {
 		return OneTrip{GeneratesID: true}, true
 	}
 	for _, row := range t.Statement.Rows {
 		v := valueOf(columns, row, name)
-		switch id, err := dialect.Int(p.Given(v)); {
+		id, err := dialect.Int(p.Given(v))
+		isInteger := err == nil
+		switch {
 		case v.Kind == sqlparse.ValueNull, v.Kind == sqlparse.ValueParam && p.Given(v) == nil:
 			trip.GeneratesID = true
-		case v.Kind == sqlparse.ValueDefault, err == nil && id == 0:
-			trip.GeneratesID, trip.ZeroGenerates = true, true
-		case err == nil && t.Table.IsKey(name):
+		case v.Kind == sqlparse.ValueDefault, isInteger && id == 0:
+			trip.GeneratesID = true
+			trip.ZeroGenerates = true
+		case isInteger && t.Table.IsKey(name):
 			// For a key column, the after image proves that the value was stored as given.
 			trip.ID = id
 		default:

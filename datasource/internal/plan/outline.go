@@ -21,29 +21,43 @@ type Step struct {
 // lists the statements that they send. If a strategy needs information from the database, Outline assumes a typical
 // result and continues with the refined plan.
 func (p Plan) Outline() (stages []string, steps []Step, err error) {
-	for err == nil {
-		stages, steps = append(stages, string(p.Strategy)), append(steps, p.steps()...)
+	for {
+		stages = append(stages, string(p.Strategy))
+		steps = append(steps, p.steps()...)
 		switch p.Strategy {
 		case AskZero:
 			p, err = p.WithZeroKey(false)
 		case SelectRows:
-			p, err = p.WithSelected([][]any{slices.Repeat([]any{time.Time{}}, len(p.Targets[0].InsertColumns()))})
+			p, err = p.WithSelected(p.dummyResult())
 		case SelectValues:
-			p, _, err = p.WithValues([][]any{slices.Repeat([]any{time.Time{}}, len(p.Targets[0].InsertColumns()))})
+			p, _, err = p.WithValues(p.dummyResult())
 		case EvaluateKeys:
-			rows := slices.Clone(p.Targets[0].Statement.Rows)
-			for _, e := range p.Expressions {
-				rows[e.Row] = slices.Clone(rows[e.Row])
-				// Use a time as a dummy value. The planner does not convert times, so it accepts them for a column of
-				// any type.
-				rows[e.Row][e.Column] = sqlparse.Value{Kind: sqlparse.ValueLiteral, Literal: time.Time{}}
-			}
-			p, err = p.WithRows(rows)
+			p, err = p.WithRows(p.dummyEvaluatedRows())
 		default:
 			return stages, steps, nil
 		}
+		if err != nil {
+			return nil, nil, err
+		}
 	}
-	return nil, nil, err
+}
+
+// dummyResult returns one row that stands in for the result of the query of an INSERT … SELECT. Its values are
+// times. The planner does not convert times, so it accepts them for a column of any type.
+func (p Plan) dummyResult() [][]any {
+	columns := p.Targets[0].InsertColumns()
+	return [][]any{slices.Repeat([]any{time.Time{}}, len(columns))}
+}
+
+// dummyEvaluatedRows returns the rows of the INSERT with a dummy value in place of each of p.Expressions. As in
+// dummyResult, that value is a time.
+func (p Plan) dummyEvaluatedRows() [][]sqlparse.Value {
+	rows := slices.Clone(p.Targets[0].Statement.Rows)
+	for _, e := range p.Expressions {
+		rows[e.Row] = slices.Clone(rows[e.Row])
+		rows[e.Row][e.Column] = sqlparse.Value{Kind: sqlparse.ValueLiteral, Literal: time.Time{}}
+	}
+	return rows
 }
 
 // steps lists the statements that the plan's current strategy sends.
@@ -63,10 +77,12 @@ func (p Plan) steps() (steps []Step) {
 	if len(steps) > 0 {
 		return steps
 	}
+
+	// The steps before the application's statement.
+	readsBeforeImage := is(Images, ImagesByKeys, MultiTable, ImageReturning, PipelinedImage) || len(p.Conflicts) > 0
 	for i, t := range p.Targets {
-		if is(Images, ImagesByKeys, MultiTable, ImageReturning, PipelinedImage) || len(p.Conflicts) > 0 ||
-			is(WritableCTE) && len(t.Cascades()) > 0 {
-			steps = append(steps, Step{"before image", i == 0})
+		if readsBeforeImage || (is(WritableCTE) && len(t.Cascades()) > 0) {
+			steps = append(steps, Step{Name: "before image", Pipelined: i == 0})
 			add(t.View != nil && len(p.Conflicts) == 0, "rows beneath the view")
 			add(len(t.Cascades()) > 0, "look for referring rows")
 		}
@@ -74,16 +90,31 @@ func (p Plan) steps() (steps []Step) {
 	add(is(InsertByKeys) && p.selected, "look for the keys")
 	add(is(KeylessPredicted), "convert the values")
 	add(is(WritableCTE, InsertByRange), "SAVEPOINT")
-	steps = append(steps, Step{"statement", is(Returning, PipelinedImage) && !p.Statement.Returns})
+
+	steps = append(steps, Step{Name: "statement", Pipelined: is(Returning, PipelinedImage) && !p.Statement.Returns})
+
+	// The steps after the application's statement.
 	add(is(WritableCTE) && slices.ContainsFunc(p.Targets, Target.UpsertsPartitions), "check that the rows are new; if not, lock them and run again")
 	add(is(WritableCTE), "RELEASE SAVEPOINT")
 	for _, t := range p.Targets {
 		add(is(LockThenSelect), "select the keys")
-		add(is(MultiTable, InsertByKeys, InsertByRange, InsertReturning, Upsert) ||
-			is(UpsertReturning) && !p.Dialect.Capabilities().ReturnsImages ||
-			is(Images, ImagesByKeys) && (p.Statement.Kind == sqlparse.Update || p.Statement.Ignores || t.View != nil), "after image")
+		add(p.readsAfterImage(t), "after image")
 	}
 	return steps
+}
+
+// readsAfterImage reports whether the plan's strategy normally reads the after image of t with a separate
+// query.
+func (p Plan) readsAfterImage(t Target) bool {
+	switch p.Strategy {
+	case MultiTable, InsertByKeys, InsertByRange, InsertReturning, Upsert:
+		return true
+	case UpsertReturning:
+		return !p.Dialect.Capabilities().ReturnsImages
+	case Images, ImagesByKeys:
+		return p.Statement.Kind == sqlparse.Update || p.Statement.Ignores || t.View != nil
+	}
+	return false
 }
 
 // OtherLocks describes, for people, the global locks that the statement needs in addition to the keys from KnownRows.
@@ -100,10 +131,14 @@ func (p Plan) OtherLocks() (locks []string) {
 		if !Writes(p.Statement) {
 			continue
 		}
+		changesValue := func(u schema.UniqueColumn) bool {
+			if t.Table.IsKey(u.Name) {
+				return false
+			}
+			return st.Kind != sqlparse.Update || containsFold(st.Set, u.Name+u.Folds)
+		}
 		for _, key := range t.Table.Unique {
-			if slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool {
-				return !t.Table.IsKey(u.Name) && (st.Kind != sqlparse.Update || containsFold(st.Set, u.Name+u.Folds))
-			}) {
+			if slices.ContainsFunc(key.Columns, changesValue) {
 				locks = append(locks, "values taken or given up in the unique index "+key.Name)
 			}
 		}

@@ -115,9 +115,12 @@ type Plan struct {
 	// be nil.
 	Fallback *Plan
 
-	// These fields record earlier refinements. WithRows sets evaluated, WithSelected sets selected, and WithZeroKey
-	// sets zeroKnown and zeroIsKey.
-	evaluated, selected, zeroKnown, zeroIsKey bool
+	// The following fields record earlier refinements.
+
+	evaluated bool // WithRows has replaced the rows of the INSERT
+	selected  bool // WithSelected has supplied the result of the INSERT's query
+	zeroKnown bool // WithZeroKey has been called
+	zeroIsKey bool // the session stores 0 in an AUTO_INCREMENT column, instead of generating a key
 }
 
 // Writes reports whether a statement changes rows.
@@ -132,8 +135,12 @@ func Protected(st *sqlparse.Statement) bool { return Writes(st) || st.Kind == sq
 func New(in Input) (p Plan, err error) {
 	p = Plan{Input: in, Strategy: Direct}
 	st := in.Statement
-	if temporary, err := in.temporary(); err != nil || temporary || !Protected(st) {
+	onlyTemporary, err := in.temporary()
+	if err != nil {
 		return p, err
+	}
+	if onlyTemporary || !Protected(st) {
+		return p, nil
 	}
 	p.Targets, err = in.targets()
 	if err != nil {
@@ -159,7 +166,8 @@ func New(in Input) (p Plan, err error) {
 
 	// If no table declares a primary key, a unique index serves as the key. LocksOnly work may then do anything,
 	// including assigning that key, because it is never undone.
-	if in.LocksOnly && !slices.ContainsFunc(keyed, func(t Target) bool { return t.Table.KeyIndex == "" }) {
+	declaresPrimaryKey := func(t Target) bool { return t.Table.KeyIndex == "" }
+	if in.LocksOnly && !slices.ContainsFunc(keyed, declaresPrimaryKey) {
 		if st.Wrapped == nil || st.Head != "" {
 			p.Targets = keyed
 			p.Strategy = CheckThenRun
@@ -184,7 +192,9 @@ func New(in Input) (p Plan, err error) {
 
 // change chooses the strategy of an UPDATE or DELETE.
 func (p Plan) change() Strategy {
-	st, t, caps := p.Statement, p.Targets[0], p.Dialect.Capabilities()
+	st := p.Statement
+	t := p.Targets[0]
+	caps := p.Dialect.Capabilities()
 	switch {
 	case st.Joined != nil && caps.MultiTableWrites:
 		return MultiTable
@@ -215,10 +225,10 @@ func (p Plan) writableCTE() (Plan, error) {
 	for _, q := range p.Statement.Wrapped.Queries {
 		for i, st := range q.Changes {
 			t, err := p.target(st)
-			if err == nil {
-				err = checkCTE(t, q.Merges)
-			}
 			if err != nil {
+				return p, err
+			}
+			if err := checkCTE(t, q.Merges); err != nil {
 				return p, err
 			}
 			if i == 0 {

@@ -84,7 +84,10 @@ func describe(in plan.Input, query string) (_ string, err error) {
 	for _, target := range p.Targets {
 		text += " " + target.Table.Name
 	}
-	if rows := p.KnownRows(); err == nil && len(rows.Rows) > 0 {
+	if err != nil {
+		return text, err
+	}
+	if rows := p.KnownRows(); len(rows.Rows) > 0 {
 		var locks image.Locks
 		err = locks.Add(p.Targets[0].Table, rows)
 		text += "; locks " + locks.String()

@@ -52,7 +52,9 @@ func (b *Builder) Clause(keyword string, e sqlparse.Expr) *Builder {
 // Matching builds a SELECT of columns from the rows of t that the statement's joins, WHERE, ORDER BY and LIMIT select.
 // The query has no locking clause.
 func (p Plan) Matching(t Target, columns []schema.Column) *Builder {
-	d, st, b := p.Dialect, p.Statement, p.Build()
+	d := p.Dialect
+	st := p.Statement
+	b := p.Build()
 	if j := st.Joined; j != nil {
 		b.Clause("WITH ", j.With).Text(" SELECT " + d.SelectList(t.Statement.Qualifier(), columns))
 		b.Clause(" FROM ", j.From).Clause(" WHERE ", st.Where)

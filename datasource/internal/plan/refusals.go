@@ -33,7 +33,9 @@ func (in Input) check(t Target) error {
 	for i, name := range st.Set {
 		// Assigning a constant or an argument to a key column is allowed here, because only the before image shows
 		// whether it changes the value.
-		if v := st.SetTo[i]; table.IsKey(name) && !keeps(v) && (v.Kind == sqlparse.ValueExpr || st.Conflict != 0) {
+		v := st.SetTo[i]
+		mayChangeKey := table.IsKey(name) && !keeps(v)
+		if mayChangeKey && (v.Kind == sqlparse.ValueExpr || st.Conflict != 0) {
 			return KeyChanged(table, name)
 		}
 		if c, _ := table.Column(name); c.Identity {
@@ -65,8 +67,9 @@ func (in Input) fits(t Target) bool {
 	if st.Kind != sqlparse.Insert || st.Columns != nil || len(st.Rows) == 0 {
 		return true
 	}
-	given, due := len(st.Rows[0]), len(t.Table.InsertColumns())
-	return given == due || given < due && in.Dialect.Capabilities().ShortRows
+	given := len(st.Rows[0])
+	expected := len(t.Table.InsertColumns())
+	return given == expected || (given < expected && in.Dialect.Capabilities().ShortRows)
 }
 
 // CheckUndoable refuses a change that would have effects beyond its images, or that a rollback could not reverse.
@@ -76,17 +79,28 @@ func (t Target) CheckUndoable() error {
 			return err
 		}
 	}
-	st := t.Statement
-	// A REPLACE counts as an update if foreign keys refer to the table, because a rollback then restores the row with
-	// an UPDATE.
-	updates := st.Kind == sqlparse.Update || st.Conflict == sqlparse.Change || st.Conflict == sqlparse.Replace && len(t.Table.References) > 0
 	for _, h := range t.Table.Hazards {
-		if h.Insert && st.Kind == sqlparse.Insert || h.Delete && t.Updated() == nil ||
-			h.Update && updates && (h.Column == "" || containsFold(st.Set, h.Column)) {
+		if t.meetsHazard(h) {
 			return sqlparse.Refuse("table "+t.Table.Name+": "+h.Reason, h.Remedy)
 		}
 	}
 	return nil
+}
+
+// meetsHazard reports whether the statement makes the kind of change that a hazard of the table applies to.
+func (t Target) meetsHazard(h schema.Hazard) bool {
+	st := t.Statement
+	if h.Insert && st.Kind == sqlparse.Insert {
+		return true
+	}
+	if h.Delete && t.Updated() == nil { // the statement deletes or replaces rows
+		return true
+	}
+	// A REPLACE counts as an update if foreign keys refer to the table, because a rollback then restores the row with
+	// an UPDATE.
+	replacesReferencedRows := st.Conflict == sqlparse.Replace && len(t.Table.References) > 0
+	updates := st.Kind == sqlparse.Update || st.Conflict == sqlparse.Change || replacesReferencedRows
+	return h.Update && updates && (h.Column == "" || containsFold(st.Set, h.Column))
 }
 
 // checkCTE refuses a change that the WritableCTE strategy cannot record. merges is true if the change is an action of a
@@ -116,8 +130,11 @@ func (t Target) UpsertsPartitions() bool {
 // key check by the other write would leave a lock.
 func checkPartitionUpserts(targets []Target) error {
 	for i, t := range targets {
+		if !t.UpsertsPartitions() {
+			continue
+		}
 		for j, other := range targets {
-			if i != j && t.UpsertsPartitions() && (len(t.Table.References) > 0 || ShareRows(t.Table, other.Table)) {
+			if i != j && (len(t.Table.References) > 0 || ShareRows(t.Table, other.Table)) {
 				return sqlparse.Refuse("table "+t.Table.Name+": an upsert on a partitioned table, beside a query that may change its rows or refer to them",
 					"run the upsert as a statement of its own")
 			}

@@ -148,19 +148,21 @@ func (in Input) assignedTables() ([]*sqlparse.Statement, error) {
 	tables := slices.Clone(st.Joined.Tables)
 	for i, column := range st.Set {
 		var unknown error
-		owner := slices.IndexFunc(tables, func(t *sqlparse.Statement) (has bool) {
-			if r := in.Relations.named(t.Schema, t.Table); r.Err != nil {
+		owner := slices.IndexFunc(tables, func(t *sqlparse.Statement) bool {
+			r := in.Relations.named(t.Schema, t.Table)
+			if r.Err != nil {
 				unknown = r.Err
-			} else {
-				_, has = r.Table.Column(column)
+				return false
 			}
-			return has
+			_, hasColumn := r.Table.Column(column)
+			return hasColumn
 		})
 		if owner < 0 {
 			return nil, cmp.Or(unknown, fmt.Errorf("%w: none of the joined tables has a column %s", ErrColumns, column))
 		}
 		t := *tables[owner]
-		t.Set, t.SetTo = append(slices.Clip(t.Set), column), append(slices.Clip(t.SetTo), st.SetTo[i])
+		t.Set = append(slices.Clip(t.Set), column)
+		t.SetTo = append(slices.Clip(t.SetTo), st.SetTo[i])
 		tables[owner] = &t
 	}
 	return slices.DeleteFunc(tables, func(t *sqlparse.Statement) bool { return len(t.Set) == 0 }), nil
@@ -172,7 +174,11 @@ func (in Input) target(st *sqlparse.Statement) (Target, error) {
 		return Target{}, err
 	}
 	r := in.Relations.named(st.Schema, st.Table)
-	if r.View == nil || st != in.Statement || st.Joined != nil || st.Wrapped != nil || st.Head != "" && st.Conflict != 0 {
+
+	// AT follows a view only in a simple statement. Otherwise r.Err refuses the view.
+	isSimple := st == in.Statement && st.Joined == nil && st.Wrapped == nil
+	isUpsertWithReturning := st.Head != "" && st.Conflict != 0
+	if r.View == nil || !isSimple || isUpsertWithReturning {
 		return Target{Table: r.Table, Statement: st}, r.Err
 	}
 	return in.throughView(st, r)
@@ -181,13 +187,15 @@ func (in Input) target(st *sqlparse.Statement) (Target, error) {
 // throughView returns the target for the underlying table of a view, with the statement's column names translated. The
 // view must expose the primary key, because AT finds the view's rows in the table by that key.
 func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) {
-	beneath := map[string]string{}
-	shown := map[string]string{}
+	beneath := map[string]string{} // maps the view's column names, in lower case, to the table's
+	shown := map[string]string{}   // maps the table's column names, in lower case, to the view's
 	var all []string
 	for _, c := range r.View.Columns {
-		beneath[strings.ToLower(c.Name)], shown[strings.ToLower(c.Of)], all = c.Of, c.Name, append(all, c.Of)
+		beneath[strings.ToLower(c.Name)] = c.Of
+		shown[strings.ToLower(c.Of)] = c.Name
+		all = append(all, c.Of)
 	}
-	complete := true
+	complete := true // becomes false if rename finds no translation for a name
 	rename := func(names []string, to map[string]string) (renamed []string) {
 		for i, name := range names {
 			renamed = append(renamed, to[strings.ToLower(name)])
@@ -195,8 +203,11 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 		}
 		return renamed
 	}
+
+	// Translate the statement, so that it refers to the table.
 	on := *st
-	on.Schema, on.Table, on.Alias = r.View.Schema, r.View.Table, st.Qualifier()
+	on.Schema, on.Table = r.View.Schema, r.View.Table
+	on.Alias = st.Qualifier()
 	on.Equalities = slices.Clone(st.Equalities)
 	for i, e := range on.Equalities {
 		on.Equalities[i].Column = beneath[strings.ToLower(e.Column)]
@@ -208,7 +219,8 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 			on.KeyLists[i].Columns = append(on.KeyLists[i].Columns, beneath[strings.ToLower(name)])
 		}
 	}
-	on.Columns, on.Set = rename(st.Columns, beneath), rename(st.Set, beneath)
+	on.Columns = rename(st.Columns, beneath)
+	on.Set = rename(st.Set, beneath)
 	if st.Kind == sqlparse.Insert && st.Columns == nil {
 		on.Columns = all
 	}
@@ -224,10 +236,12 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 		c.Name = t.View.PrimaryKey[i]
 		t.View.Columns = append(t.View.Columns, c)
 	}
-	if !complete && (t.Table.KeyIndex != "" || t.keyless()) {
-		t.View.PrimaryKey = nil // Treat the target as keyless. Locking reads and LocksOnly work can still run on it.
-	} else if !complete {
-		return t, r.Err
+	if complete {
+		return t, nil
 	}
-	return t, nil
+	if t.Table.KeyIndex != "" || t.keyless() {
+		t.View.PrimaryKey = nil // Treat the target as keyless. Locking reads and LocksOnly work can still run on it.
+		return t, nil
+	}
+	return t, r.Err
 }

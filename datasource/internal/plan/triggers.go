@@ -17,13 +17,29 @@ func (p Plan) HidesWrites() bool {
 	return p.fires(func(r schema.Trigger) bool { return r.Name == schema.Unseen && !r.Trusted })
 }
 
+// firesMatchingTrigger reports whether the statement, or its undo, fires a trigger for which matches returns true.
 func (p Plan) fires(matches func(schema.Trigger) bool) bool {
-	return Writes(p.Statement) && slices.ContainsFunc(p.Targets, func(t Target) bool {
-		updates := t.Statement.Kind == sqlparse.Update
-		return slices.ContainsFunc(t.Table.Triggers, func(r schema.Trigger) bool {
-			return matches(r) && (r.Update && (updates || t.Statement.Conflict > sqlparse.Skip) || !updates && (r.Insert || r.Delete))
-		})
-	})
+	if !Writes(p.Statement) {
+		return false
+	}
+	for _, t := range p.Targets {
+		for _, trigger := range t.Table.Triggers {
+			if matches(trigger) && t.firesTrigger(trigger) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// firesTrigger reports whether the change of the target, or its undo, fires a trigger of the target's table.
+func (t Target) firesTrigger(trigger schema.Trigger) bool {
+	st := t.Statement
+	if trigger.Update && (st.Kind == sqlparse.Update || st.Conflict > sqlparse.Skip) {
+		return true // Upserts may update rows, unless they only skip conflicting rows.
+	}
+	// An INSERT is undone by a DELETE, and a DELETE by an INSERT, so each fires both kinds of trigger.
+	return st.Kind != sqlparse.Update && (trigger.Insert || trigger.Delete)
 }
 
 // checkUpsertTriggers refuses an upsert whose conflicts depend on values that a trigger assigns.
@@ -44,11 +60,22 @@ func checkUpsertTriggers(t Target) error {
 // the policies of one table may read another. The same holds for a statement through a view, because different policies
 // apply to the view's owner.
 func (p Plan) OneWay() bool {
-	return Writes(p.Statement) && slices.ContainsFunc(p.Targets, func(t Target) bool {
-		table := t.Table
-		updates := t.Statement.Kind == sqlparse.Update
-		return table.Policies && (p.Strategy == WritableCTE || len(t.Cascades()) > 0 || t.View != nil) ||
-			slices.ContainsFunc(t.Cascades(), func(k schema.Reference) bool { return k.Policies }) && t.Updated() == nil ||
-			table.OneWayRows && !updates || table.OneWayUpdates && (updates || t.Statement.Conflict == sqlparse.Change)
-	})
+	return Writes(p.Statement) && slices.ContainsFunc(p.Targets, p.policiesMayForbidUndo)
+}
+
+// policiesMayForbidUndo implements OneWay for one target.
+func (p Plan) policiesMayForbidUndo(t Target) bool {
+	table := t.Table
+	if table.Policies && (p.Strategy == WritableCTE || len(t.Cascades()) > 0 || t.View != nil) {
+		return true
+	}
+	childHasPolicies := slices.ContainsFunc(t.Cascades(), func(k schema.Reference) bool { return k.Policies })
+	if childHasPolicies && t.Updated() == nil { // the statement deletes or replaces rows
+		return true
+	}
+	isUpdate := t.Statement.Kind == sqlparse.Update
+	if table.OneWayRows && !isUpdate {
+		return true
+	}
+	return table.OneWayUpdates && (isUpdate || t.Statement.Conflict == sqlparse.Change)
 }

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,7 +11,8 @@ import (
 
 // upsert plans an INSERT that updates, replaces or skips conflicting rows.
 func (p Plan) upsert() (_ Plan, err error) {
-	t, caps := p.Targets[0], p.Dialect.Capabilities()
+	t := p.Targets[0]
+	caps := p.Dialect.Capabilities()
 	st := t.Statement
 	p.Conflicts, err = p.conflicts(t)
 	if err != nil {
@@ -31,7 +31,9 @@ func (p Plan) upsert() (_ Plan, err error) {
 			return p, nil
 		}
 	}
-	switch searched := len(p.searchedRows()); {
+
+	searched := len(p.searchedRows())
+	switch {
 	case st.Head != "":
 		p.Strategy = UpsertReturning
 		if st.Wrapped != nil {
@@ -78,8 +80,11 @@ func (p Plan) Guardable() bool {
 		}
 		seen[search] = c.Row
 	}
-	return st.Selected == nil && p.Targets[0].View == nil && (st.Conflict == sqlparse.Skip || !st.Ignores) &&
-		!slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Inexact != nil })
+	assignmentsMayFail := st.Conflict == sqlparse.Skip || !st.Ignores
+	if st.Selected != nil || p.Targets[0].View != nil || !assignmentsMayFail {
+		return false
+	}
+	return !slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Inexact != nil })
 }
 
 // ReplaceableID returns the AUTO_INCREMENT primary key column of an upsert that lets the server generate all its keys.
@@ -87,9 +92,14 @@ func (p Plan) Guardable() bool {
 func (p Plan) ReplaceableID() (column string, ok bool) {
 	table := p.Targets[0].Table
 	st := p.Statement
-	if p.Strategy != Upsert || st.Conflict != sqlparse.Change || len(table.PrimaryKey) != 1 || len(table.Triggers) > 0 ||
-		slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Primary }) {
+	if p.Strategy != Upsert || st.Conflict != sqlparse.Change {
 		return "", false
+	}
+	if len(table.PrimaryKey) != 1 || len(table.Triggers) > 0 {
+		return "", false
+	}
+	if slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Primary }) {
+		return "", false // A row gives its own primary key.
 	}
 	for i, name := range st.Set {
 		kind := st.SetTo[i].Kind
@@ -110,11 +120,15 @@ func (p Plan) NewKeys() (keys [][]any, generated int, err error) { return p.inse
 func (p Plan) MayMissConflicts() bool {
 	t := p.Targets[0]
 	computed := func(u schema.UniqueColumn) bool {
+		if unknownPart(t.Table, u) != "" {
+			return true
+		}
 		c, _ := t.Table.Column(u.Name)
-		return unknownPart(t.Table, u) != "" || u.Defaults && c.Default == nil &&
-			slices.ContainsFunc(t.Statement.Rows, func(row []sqlparse.Value) bool {
-				return valueOf(t.InsertColumns(), row, u.Name).Kind == sqlparse.ValueDefault
-			})
+		hasComputedDefault := u.Defaults && c.Default == nil
+		takesDefault := func(row []sqlparse.Value) bool {
+			return valueOf(t.InsertColumns(), row, u.Name).Kind == sqlparse.ValueDefault
+		}
+		return hasComputedDefault && slices.ContainsFunc(t.Statement.Rows, takesDefault)
 	}
 	return slices.ContainsFunc(t.Table.Unique, func(key schema.UniqueKey) bool { return slices.ContainsFunc(key.Columns, computed) })
 }
@@ -127,7 +141,8 @@ func (p Plan) MayMissConflicts() bool {
 // counter. So each of the other rows must give its key explicitly and conflict with an existing row. conflicting holds
 // the positions of the rows that do. Otherwise the statement is refused.
 func (p Plan) UnsearchedKeys(conflicting map[int]bool) (keys [][]any, generated int, err error) {
-	t, searched := p.Targets[0], p.searchedRows()
+	t := p.Targets[0]
+	searched := p.searchedRows()
 	if len(searched) == len(t.Statement.Rows) {
 		return nil, -1, nil
 	}
@@ -142,8 +157,13 @@ func (p Plan) UnsearchedKeys(conflicting map[int]bool) (keys [][]any, generated 
 	}
 	for i, row := range t.Statement.Rows {
 		key, err := p.rowKey(t, row)
-		if err != nil || (key[generated] == nil) == searched[i] || searched[i] != conflicting[i] {
-			return nil, 0, cmp.Or[error](err, refusal)
+		if err != nil {
+			return nil, 0, err
+		}
+		// A row must either have an explicit key, a search and a conflict, or none of the three.
+		hasExplicitKey := key[generated] != nil
+		if hasExplicitKey != searched[i] || searched[i] != conflicting[i] {
+			return nil, 0, refusal
 		}
 		if !searched[i] {
 			keys = append(keys, key)

@@ -15,10 +15,12 @@ var calibrate = sync.OnceFunc(func() {
 	db := sql.OpenDB(stub{})
 	defer db.Close()
 	db.SetMaxOpenConns(1)
-	if only, err := db.Conn(context.Background()); err == nil {
-		defer only.Close()
-		connwait.Calibrate(func(ctx context.Context) { _, _ = db.Conn(ctx) })
+	conn, err := db.Conn(context.Background())
+	if err != nil {
+		return
 	}
+	defer conn.Close()
+	connwait.Calibrate(func(ctx context.Context) { _, _ = db.Conn(ctx) })
 })
 
 // stubConn is a dummy connector and connection for calibrate. It has no database behind it.

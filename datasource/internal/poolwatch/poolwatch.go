@@ -34,12 +34,15 @@ const (
 	// deadlockMemory is how long a deadlock is remembered. During that time, further deadlocks are declared without the
 	// grace period.
 	memory = 5 * time.Second
-	// slowPoll is the usual interval between checks for a deadlock. fastPoll is the interval after a recent deadlock.
-	slowPoll, fastPoll = 25 * time.Millisecond, time.Millisecond
+	// slowPoll is the usual interval between checks for a deadlock.
+	slowPoll = 25 * time.Millisecond
+	// fastPoll is the interval between checks after a recent deadlock.
+	fastPoll = time.Millisecond
 	// longStall and shortStall are a fallback for queued holders that package connwait fails to notice. If a waiter
 	// times out in a stall that has lasted at least longStall, a deadlock is suspected. While the suspicion lasts, any
 	// stall of shortStall counts as a deadlock.
-	longStall, shortStall = 500 * time.Millisecond, 5 * time.Millisecond
+	longStall  = 500 * time.Millisecond
+	shortStall = 5 * time.Millisecond
 	// shedAfter is the number of consecutive victims after which Admit starts to refuse writes. So many victims show
 	// that the pool's queue consists of statements that would also wait for the rows. After a recent deadlock, one
 	// victim is enough.
@@ -64,14 +67,17 @@ type Watch struct {
 	waiters []*Waiter // oldest first
 	// polling is set while a check is scheduled or running.
 	polling bool
-	// victims counts the waiters that have been made to fail since the pool last made progress. failure is the error of
-	// the latest victim, and failedAt is when it failed.
-	victims  int
-	failure  error
+	// victims counts the waiters that have been made to fail since the pool last made progress.
+	victims int
+	// failure is the error of the latest victim.
+	failure error
+	// failedAt is when the latest victim failed.
 	failedAt time.Time
 	// confirmed is when a lock holder last got a connection that a victim had freed, which confirms that there was a
-	// deadlock. Until suspectUntil, any stall counts as a deadlock (see longStall).
-	confirmed, suspectUntil time.Time
+	// deadlock.
+	confirmed time.Time
+	// suspectUntil is the time until which any stall counts as a deadlock (see longStall).
+	suspectUntil time.Time
 }
 
 // Waiter represents a statement that is waiting for locked rows, or that may be waiting for them.
@@ -121,18 +127,31 @@ func (w *Watch) Admit(xid string, writes bool) error {
 	connwait.Stop(xid)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch now := time.Now(); {
-	case w.victims == 0:
-	case now.Sub(w.failedAt) > grace:
-		w.victims = 0
-	case w.holders.has(xid):
+	now := time.Now()
+	if w.victims == 0 {
+		return nil // No deadlock is being broken.
+	}
+	if now.Sub(w.failedAt) > grace {
+		w.victims = 0 // The latest victim failed too long ago to matter.
+		return nil
+	}
+	if w.holders.has(xid) {
+		// A lock holder has obtained a connection, so the deadlock is broken.
 		w.victims = 0
 		w.confirmed = now
 		if now.Before(w.suspectUntil) {
 			w.suspectUntil = now.Add(memory)
 		}
-	case !writes, w.victims < shedAfter && now.Sub(w.confirmed) > memory:
-	case now.Before(w.suspectUntil), slices.ContainsFunc(connwait.Queued(0), w.holders.has):
+		return nil
+	}
+
+	hadRecentDeadlock := now.Sub(w.confirmed) <= memory
+	shedsWrites := w.victims >= shedAfter || hadRecentDeadlock
+	if !writes || !shedsWrites {
+		return nil
+	}
+	// Refuse the write only while a lock holder is queued for a connection, or is suspected to be.
+	if now.Before(w.suspectUntil) || slices.ContainsFunc(connwait.Queued(0), w.holders.has) {
 		return w.failure
 	}
 	return nil
@@ -166,7 +185,8 @@ func (w *Watch) Enter(waiter *Waiter) {
 // failure after a long stall suggests an undetected deadlock.
 func (w *Watch) Leave(waiter *Waiter, err error) {
 	suspect := false
-	if err != nil && !errors.Is(err, context.Canceled) && w.DB.Load() != nil && w.MaxConns == 0 {
+	failed := err != nil && !errors.Is(err, context.Canceled)
+	if failed && w.DB.Load() != nil && w.MaxConns == 0 {
 		waiters, _ := w.stalled()
 		suspect = waiters != nil && time.Since(waiters[len(waiters)-1].since) >= longStall
 	}
@@ -212,15 +232,18 @@ func (w *Watch) schedule() {
 // setting that limits the pool. It returns nil if the pool is not stalled.
 func (w *Watch) stalled() (waiters []*Waiter, setting string) {
 	limit := 0
-	if db := w.DB.Load(); db == nil && w.MaxConns == 0 {
-		// The pool's limit is unknown, so assume that it has been reached. Only a queued lock holder can confirm that
-		// there is a limit.
-		limit = int(w.Open.Load())
-	} else if db != nil {
+	db := w.DB.Load()
+	switch {
+	case db != nil:
 		if stats := db.Stats(); stats.WaitCount > 0 {
 			limit = stats.MaxOpenConnections
 		}
+	case w.MaxConns == 0:
+		// The pool's limit is unknown, so assume that it has been reached. Only a queued lock holder can confirm that
+		// there is a limit.
+		limit = int(w.Open.Load())
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if limit > 0 && len(w.waiters) >= limit {
@@ -251,7 +274,9 @@ func (w *Watch) check() {
 	}
 	victim := waiters[len(waiters)-1]
 	w.remove(victim)
-	w.victims, w.failure, w.failedAt = w.victims+1, deadlock(setting), time.Now()
+	w.victims++
+	w.failure = deadlock(setting)
+	w.failedAt = time.Now()
 	victim.Fail(w.failure)
 }
 
@@ -264,8 +289,10 @@ func (w *Watch) deadlocked(waiters []*Waiter) bool {
 	if time.Since(w.confirmed) < memory {
 		age = 0
 	}
-	suspected := time.Now().Before(w.suspectUntil) &&
-		(w.victims > 0 || time.Since(waiters[len(waiters)-1].since) >= shortStall)
+	newest := waiters[len(waiters)-1]
+	suspected := time.Now().Before(w.suspectUntil) && (w.victims > 0 || time.Since(newest.since) >= shortStall)
+	// stuck lists the lock holders that cannot continue. At first these are the holders that are queued for a
+	// connection.
 	stuck := slices.DeleteFunc(connwait.Queued(age), func(xid string) bool { return !w.holders.has(xid) })
 	w.mu.Unlock()
 	if suspected {

@@ -56,7 +56,7 @@ func (b *batch) deferQueries(queries []dialect.Statement, judge func(answers [][
 	for _, q := range queries {
 		b.steps = append(b.steps, pipeline.Step{Statement: q, Kind: pipeline.Query})
 	}
-	b.verdicts = append(b.verdicts, verdict{first, len(b.steps), judge})
+	b.verdicts = append(b.verdicts, verdict{first: first, end: len(b.steps), judge: judge})
 }
 
 // DeferWrite queues a write. The batch fails unless the write affects exactly count rows.
@@ -120,19 +120,27 @@ func (b *batch) flush(ctx context.Context) error {
 	verdicts := b.verdicts
 	b.steps = nil
 	b.verdicts = nil
+	if b.failure != nil {
+		return b.failure
+	}
+
 	var answers [][][]any
-	for b.failure == nil && len(answers) < len(steps) {
+	for len(answers) < len(steps) {
 		rest := steps[len(answers):]
 		var more [][][]any
 		more, b.failure = b.send(ctx, rest[:min(len(rest), maxSteps)])
+		if b.failure != nil {
+			return b.failure
+		}
 		answers = append(answers, more...)
 	}
 	for _, v := range verdicts {
-		if b.failure == nil {
-			b.failure = v.judge(answers[v.first:v.end])
+		b.failure = v.judge(answers[v.first:v.end])
+		if b.failure != nil {
+			return b.failure
 		}
 	}
-	return b.failure
+	return nil
 }
 
 // send runs as many of the steps as fit into one round trip, and returns a result for each step that ran. If the driver
@@ -142,17 +150,25 @@ func (b *batch) send(ctx context.Context, steps []pipeline.Step) (answers [][][]
 		answers, err = pipeline.Of(c).(pipeline.Batcher).Batch(ctx, steps)
 		return err
 	})
-	if err != nil || len(answers) > 0 {
+	if err != nil {
 		return answers, err
 	}
+	if len(answers) > 0 {
+		return answers, nil
+	}
+
 	s := steps[0]
 	if s.Kind == pipeline.Query {
 		rows, err := b.conn.Query(ctx, s.SQL, s.Args...)
 		return [][][]any{rows}, err
 	}
 	count, err := b.conn.Exec(ctx, s.SQL, s.Args...)
-	if err == nil && s.Kind == pipeline.Write && count != s.Count {
-		err = fmt.Errorf("a write has affected %d rows instead of %d", count, s.Count)
+	noRows := [][][]any{nil} // the result of one step that is not a query
+	if err != nil {
+		return noRows, err
 	}
-	return [][][]any{nil}, err
+	if s.Kind == pipeline.Write && count != s.Count {
+		return noRows, fmt.Errorf("a write has affected %d rows instead of %d", count, s.Count)
+	}
+	return noRows, nil
 }

@@ -1,7 +1,6 @@
 package rollback
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -20,10 +19,10 @@ func (tx *transaction) retryBlocked(ctx context.Context) error {
 		var left []blockedRows
 		for _, b := range tx.blocked {
 			still, err := tx.write(ctx, b.step, b.rows)
-			if err == nil {
-				err = tx.verify(ctx, b.step, b.rows, still.rows)
-			}
 			if err != nil {
+				return err
+			}
+			if err := tx.verify(ctx, b.step, b.rows, still.rows); err != nil {
 				return err
 			}
 			progress = progress || len(still.rows) < len(b.rows)
@@ -48,20 +47,15 @@ func (tx *transaction) breakCycle(ctx context.Context) error {
 			others = append(others, b)
 		}
 	}
+
+	// Insert the deleted rows without their references.
 	for _, b := range deleted {
-		rows := make([]image.Row, len(b.rows))
-		for i, row := range b.rows {
-			rows[i] = slices.Clone(row)
-			for j, f := range row {
-				if c, _ := b.step.table.Column(f.Name); c.Nullable && tx.refersToBlocked(b.step.table, f.Name) {
-					rows[i][j].Value = nil
-				}
-			}
-		}
-		if still, err := tx.write(ctx, b.step, rows); err != nil || still.violation != nil {
-			return cmp.Or(err, still.violation)
+		if err := tx.writeAll(ctx, b.step, tx.withoutBlockedReferences(b)); err != nil {
+			return err
 		}
 	}
+
+	// Write the other blocked rows.
 	tx.blocked = others
 	if err := tx.retryBlocked(ctx); err != nil {
 		return err
@@ -77,14 +71,40 @@ func (tx *transaction) breakCycle(ctx context.Context) error {
 		if err := tx.checkEffects(&step{Entry: undo.Entry{Kind: update.Kind}, table: update.table}); err != nil {
 			return err
 		}
-		if still, err := tx.write(ctx, &update, b.rows); err != nil || still.violation != nil {
-			return cmp.Or(err, still.violation)
+		if err := tx.writeAll(ctx, &update, b.rows); err != nil {
+			return err
 		}
 		if err := tx.verify(ctx, b.step, b.rows, nil); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// writeAll works like write, but returns the constraint violation as an error if any row is blocked.
+func (tx *transaction) writeAll(ctx context.Context, s *step, rows []image.Row) error {
+	blocked, err := tx.write(ctx, s, rows)
+	if err != nil {
+		return err
+	}
+	return blocked.violation
+}
+
+// withoutBlockedReferences returns a copy of b's rows with NULL in each nullable column that references a table with
+// blocked rows.
+func (tx *transaction) withoutBlockedReferences(b blockedRows) []image.Row {
+	table := b.step.table
+	rows := make([]image.Row, len(b.rows))
+	for i, row := range b.rows {
+		rows[i] = slices.Clone(row)
+		for j, f := range row {
+			c, _ := table.Column(f.Name)
+			if c.Nullable && tx.refersToBlocked(table, f.Name) {
+				rows[i][j].Value = nil
+			}
+		}
+	}
+	return rows
 }
 
 // refersToBlocked reports whether column is part of a foreign key from table to a table that has blocked rows.

@@ -19,15 +19,19 @@ func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.I
 	counters, timestamps := counter.Columns(s.table, s.Entry)
 	// A migration may have replaced a counter column or changed its unit. The only proof that it has not is that the
 	// counter still equals the after image.
-	if s.doubt != nil || !tx.how.RetypeKeepsUnit && slices.ContainsFunc(counters, s.isRetyped) {
+	if s.doubt != nil || (!tx.how.RetypeKeepsUnit && slices.ContainsFunc(counters, s.isRetyped)) {
 		left := mapFields(s.After, func(f image.Field) image.Field {
 			if !f.Key && !slices.Contains(counters, f.Name) {
-				f.Name = ""
+				f.Name = "" // mapFields drops the field
 			}
 			return f
 		})
-		if difference, err := tx.compare(s, left, current); err != nil || difference != nil {
-			return cmp.Or(err, s.doubt, unaccounted(s, "has a counter with a new type and a new value", formerType))
+		difference, err := tx.compare(s, left, current)
+		if err != nil {
+			return err
+		}
+		if difference != nil {
+			return cmp.Or(s.doubt, unaccounted(s, "has a counter with a new type and a new value", formerType))
 		}
 	}
 
@@ -41,7 +45,10 @@ func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.I
 	s.Entry, err = counter.Rebase(s.table, s.Entry, current, restore)
 	if err != nil {
 		difference, _ := tx.compare(s, s.After, current)
-		return &DirtyError{Difference: *cmp.Or(difference, &image.Difference{Table: s.table.Name}), Rows: err.Error()}
+		if difference == nil {
+			difference = &image.Difference{Table: s.table.Name}
+		}
+		return &DirtyError{Difference: *difference, Rows: err.Error()}
 	}
 	return nil
 }
@@ -66,7 +73,8 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 	}
 	// Later branches have been undone already, so the remaining records belong to earlier branches.
 	records, complete, err := tx.log.Remaining(ctx, tx.Session, tx.xid)
-	err = cmp.Or(err, tx.enter(ctx, debit.Entry))
+	sessionErr := tx.enter(ctx, debit.Entry) // Switch back to the statement's role, even if the read has failed.
+	err = cmp.Or(err, sessionErr)
 	if err != nil {
 		return false, fmt.Errorf("look for earlier changes of table %s: %w", debit.table.Name, err)
 	}
@@ -82,10 +90,14 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 // set if a Java service wrote e. Java's key values may have different types from ours, so its rows are assumed to
 // overlap if the table matches.
 func (s *step) follows(e undo.Entry, java bool) bool {
+	if e.Extension == undo.Debit {
+		return false
+	}
 	t := s.table
 	name := e.After.Table
-	name = strings.Trim(name[strings.LastIndexByte(name, '.')+1:], "`\"")
-	if e.Extension == undo.Debit || !strings.EqualFold(name, t.Name) && !t.Partitioned && t.Root == "" {
+	name = strings.Trim(name[strings.LastIndexByte(name, '.')+1:], "`\"") // remove the schema and the quotes
+	mayHaveOtherName := t.Partitioned || t.Root != ""                     // the rows of a partitioned table are also reachable under other names
+	if !strings.EqualFold(name, t.Name) && !mayHaveOtherName {
 		return false
 	}
 	common, _, err := image.Split(t, s.After, e.After)

@@ -20,15 +20,21 @@ import (
 func (r *Runner) Describe(ctx context.Context, key undolog.Key) (described *rowdiff.Record, err error) {
 	err = r.pool.InTransaction(ctx, func(s dialect.Session) error {
 		record, keys, err := r.log.Read(ctx, s, key)
-		if err != nil || record == nil {
+		if err != nil {
 			return err
+		}
+		if record == nil {
+			return nil
 		}
 		described = &rowdiff.Record{Dialect: r.dialect.ID().String(), UndoTable: r.log.TableName()}
 		for _, k := range keys {
 			described.Branches = append(described.Branches, k.BranchID)
 		}
 		tx := r.newTransaction(branch{key: key}, new(outsideWriters))
-		tx.Session, tx.java, tx.inUTC, tx.defaultsToUTF8 = s, record.Java, record.InUTC(), true
+		tx.Session = s
+		tx.java = record.Java
+		tx.inUTC = record.InUTC()
+		tx.defaultsToUTF8 = true
 		for i, e := range record.Entries {
 			step, err := tx.newStep(ctx, e, record.UTC[i])
 			if err != nil {
@@ -68,8 +74,11 @@ func (tx *transaction) describeStep(s *step) (rows []rowdiff.RecordedRow, err er
 func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err error) {
 	before := image.Untimed(s.table, s.Before)
 	after, err := image.Matching(s.table, s.After, before)
-	if err != nil || len(before.Rows) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(before.Rows) == 0 {
+		return nil, nil
 	}
 	var timestamps []string
 	if s.Extension == undo.Debit {
@@ -81,7 +90,8 @@ func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err 
 		// A cascade might change rows that were added after the statement.
 		updated.Manual = updated.Manual || len(s.table.Cascades(s.Assigned())) > 0
 		updated.Columns = slices.DeleteFunc(updated.Columns, func(c rowdiff.ChangedColumn) bool {
-			return c.Before.Type == "" || c.Before == c.After || slices.Contains(timestamps, c.Name)
+			isRecorded := c.Before.Type != ""
+			return !isRecorded || c.Before == c.After || slices.Contains(timestamps, c.Name)
 		})
 		if len(updated.Columns) > 0 {
 			rows = append(rows, updated)

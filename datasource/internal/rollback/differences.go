@@ -23,8 +23,10 @@ const (
 	// reportBudget is the number of bytes available for the rows of a report. The remainder is reserved for its other
 	// fields.
 	reportBudget = rowdiff.MaxBytes - 200
-	// A row that alone exceeds reportBudget is truncated to cutColumns columns, and each value to cutBytes bytes.
-	cutColumns, cutBytes = 8, 64
+	// A row that alone exceeds reportBudget is truncated to truncatedColumns columns, and each value to truncatedBytes
+	// bytes.
+	cutColumns = 8
+	cutBytes   = 64
 )
 
 // rowVersions holds three versions of a row: before the branch, after the branch, and as the rollback found it. A
@@ -152,14 +154,18 @@ func (tx *transaction) describe(v *rowVersions, limit int) (row rowdiff.ChangedR
 		row.Change = rowdiff.Deleted
 	case v.after == nil:
 		row.Change = rowdiff.Inserted
-		row.Manual = row.Manual || len(t.References)+len(t.Hazards) > 0 // deleting it might take other rows along
+		// Deleting the row might take other rows along.
+		row.Manual = row.Manual || len(t.References) > 0 || len(t.Hazards) > 0
 	}
 	for _, f := range v.key {
 		c, _ := t.Column(f.Name)
 		row.Key = append(row.Key, rowdiff.KeyColumn{Name: c.Name, Value: tx.value(c, v.key, limit)})
 	}
 	for _, c := range t.Columns {
-		if c.Generated || t.IsKey(c.Name) || row.Change == rowdiff.Updated && !tx.columnDiffers(v, c.Name) {
+		if c.Generated || t.IsKey(c.Name) {
+			continue
+		}
+		if row.Change == rowdiff.Updated && !tx.columnDiffers(v, c.Name) {
 			continue
 		}
 		column := rowdiff.ChangedColumn{
@@ -194,7 +200,8 @@ func (tx *transaction) value(c schema.Column, row image.Row, limit int) (v rowdi
 		return v
 	}
 	v.Type, v.Text = tx.valueText(c, f.Value, limit)
-	if _, local := f.Value.(image.Timestamp); local && tx.how.EnterUTC != "" && tx.how.Zoned(c.DatabaseType) {
+	_, isTimestamp := f.Value.(image.Timestamp)
+	if isTimestamp && tx.how.EnterUTC != "" && tx.how.Zoned(c.DatabaseType) {
 		v.Cut = !tx.inUTC // otherwise the value's time zone is unknown
 	}
 	if len(v.Text) > limit || !utf8.ValidString(v.Text) {

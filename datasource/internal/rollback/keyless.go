@@ -45,15 +45,20 @@ func (tx *transaction) undoKeyless(ctx context.Context, s *step) error {
 	if slices.ContainsFunc(s.After.Rows, func(row image.Row) bool { return len(row) == 0 }) {
 		return unaccounted(s, "has lost all columns by which its inserted rows are found", "take that migration back")
 	}
-	if err := cmp.Or(tx.checkEffects(s), tx.enter(ctx, s.Entry)); err != nil {
+	effectsErr := tx.checkEffects(s)
+	sessionErr := tx.enter(ctx, s.Entry)
+	if err := cmp.Or(effectsErr, sessionErr); err != nil {
 		return err
 	}
+
+	// Try the cheapest method first. Each method returns the rows that it has left for the next.
 	tx.written.add(s)
 	rest, err := tx.deleteInBulk(ctx, s.table, countCopies(s.After.Rows))
 	if err != nil {
 		return fmt.Errorf("undo an INSERT into table %s: %w", s.table.Name, err)
 	}
-	for _, batch := range scans(rest, min(scanRows, scanValues/len(s.After.Rows[0]))) {
+	rowsPerScan := min(scanRows, scanValues/len(s.After.Rows[0]))
+	for _, batch := range scans(rest, rowsPerScan) {
 		shared, err := tx.deleteUnshared(ctx, s.table, batch)
 		if err != nil {
 			return fmt.Errorf("undo an INSERT into table %s: %w", s.table.Name, err)
@@ -107,7 +112,7 @@ func scans(rows []*copies, limit int) (batches [][]*copies) {
 		size += len(c.id)
 		if last < 0 || len(batches[last]) >= limit || size > scanBytes {
 			batches = append(batches, nil)
-			last = last + 1
+			last++
 			size = len(c.id)
 		}
 		batches[last] = append(batches[last], c)
@@ -127,8 +132,8 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 	name := table.Quoted(tx.Dialect.ID())
 	counts, args := tx.whereRows(table, batch, nil)
 	where, args := tx.whereAny(table, batch, args)
-	for i, where := range counts {
-		counts[i] = "COUNT(CASE WHEN " + where + " THEN 1 END)"
+	for i, condition := range counts {
+		counts[i] = "COUNT(CASE WHEN " + condition + " THEN 1 END)"
 	}
 	found, err := tx.Session.Query(ctx, "SELECT "+strings.Join(counts, ", ")+" FROM "+name+" WHERE "+where, args...)
 	if err != nil {
@@ -140,7 +145,7 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 	for i, c := range batch {
 		if n, err := dialect.Int(found[0][i]); err == nil && n == c.n {
 			unshared = append(unshared, c)
-			expected = expected + n
+			expected += n
 		} else {
 			rest = append(rest, c)
 		}
@@ -156,13 +161,16 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 // rollback is retried.
 func (tx *transaction) deleteExactly(ctx context.Context, table *schema.Table, n int64, where string, args []any) error {
 	deleted, err := tx.Session.Exec(ctx, "DELETE FROM "+table.Quoted(tx.Dialect.ID())+" WHERE "+where, args...)
-	if err == nil && deleted < n && table.Policies {
+	if err != nil {
+		return err
+	}
+	if deleted < n && table.Policies {
 		return hidden(table)
 	}
-	if err == nil && deleted != n {
+	if deleted != n {
 		return errors.New("others have just inserted or deleted equal rows")
 	}
-	return err
+	return nil
 }
 
 // whereAny returns a condition that matches any row of the batch, and appends its arguments to args.
@@ -215,7 +223,9 @@ func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any)
 			return nil
 		}
 		if !seen[v] {
-			seen[v], distinct, size = true, append(distinct, v), size+image.Size(v)
+			seen[v] = true
+			distinct = append(distinct, v)
+			size += image.Size(v)
 		}
 		if size > filterBytes {
 			return nil
@@ -228,7 +238,8 @@ func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any)
 func (tx *transaction) whereRows(table *schema.Table, batch []*copies, args []any) (conditions []string, _ []any) {
 	for _, c := range batch {
 		where, more := image.WhereRow(tx.Dialect.ID(), table, c.row, len(args)+1)
-		conditions, args = append(conditions, where), append(args, more...)
+		conditions = append(conditions, where)
+		args = append(args, more...)
 	}
 	return conditions, args
 }
@@ -247,18 +258,22 @@ func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c 
 		if err != nil {
 			return err
 		}
-		if int64(len(rows)) > c.n && slices.ContainsFunc(rows, func(row []any) bool { return !slices.EqualFunc(row, rows[0], image.Equal) }) {
+		differsFromFirst := func(row []any) bool { return !slices.EqualFunc(row, rows[0], image.Equal) }
+		if int64(len(rows)) > c.n && slices.ContainsFunc(rows, differsFromFirst) {
 			return c.dirty(table, fmt.Sprintf("%d, which differ in newer columns", len(rows)))
 		}
 	}
 	deleted, err := tx.Session.Exec(ctx, tx.Dialect.DeleteSome(table, where, c.n), args...)
-	if err == nil && deleted < c.n && table.Policies {
+	if err != nil {
+		return err
+	}
+	if deleted < c.n && table.Policies {
 		return hidden(table)
 	}
-	if err == nil && deleted != c.n {
+	if deleted != c.n {
 		return c.dirty(table, fmt.Sprint(deleted))
 	}
-	return err
+	return nil
 }
 
 // dirtyError returns the DirtyError for these rows. found describes the matching rows that the table has instead.

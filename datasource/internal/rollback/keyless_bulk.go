@@ -26,13 +26,16 @@ func mergeKeyless(steps []*step) {
 	last := map[*schema.Table]*step{}
 	sameName := func(a, b image.Field) bool { return a.Name == b.Name }
 	for _, s := range steps {
-		switch t := s.table; {
+		t := s.table
+		switch {
 		case t.Policies || slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return !r.Local }):
 			// policies and triggers may read any table
 			clear(last)
 		case s.Extension == undo.Keyless && len(t.References) == 0 && len(s.After.Rows) > 0:
-			if earlier := last[t]; earlier != nil && slices.EqualFunc(earlier.After.Rows[0], s.After.Rows[0], sameName) {
-				s.After.Rows, earlier.After.Rows = append(earlier.After.Rows, s.After.Rows...), nil
+			earlier := last[t]
+			if earlier != nil && slices.EqualFunc(earlier.After.Rows[0], s.After.Rows[0], sameName) {
+				s.After.Rows = append(earlier.After.Rows, s.After.Rows...)
+				earlier.After.Rows = nil
 			}
 			last[t] = s
 		}
@@ -48,7 +51,8 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 	if len(all) <= scanRows || len(table.References) > 0 || !slices.EqualFunc(columns, all[0].row, sameName) {
 		return all, nil
 	}
-	d, tag := tx.Dialect, tx.Dialect.RowTag(table)
+	d := tx.Dialect
+	tag := d.RowTag(table)
 	for batch := range slices.Chunk(all, bulkRows) {
 		filter, args := tx.prefilter(table, batch, nil)
 		limit := bulkExcess * len(all)
@@ -58,13 +62,19 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 			return nil, err
 		}
 		rows, err := tx.Decode(table, columns, found, 1)
-		if err != nil || len(found) == limit { // too many unrelated rows pass the filter
+		if err != nil {
+			continue // The caller matches the rows of this batch in SQL.
+		}
+		if len(found) == limit {
+			continue // Too many unrelated rows pass the filter.
+		}
+		tags, n := takeTags(batch, found, rows)
+		if n == 0 {
 			continue
 		}
-		if tags, n := takeTags(batch, found, rows); n > 0 {
-			if err := tx.deleteExactly(ctx, table, n, filter+" AND "+tag+" IN ('"+strings.Join(tags, "', '")+"')", args); err != nil {
-				return nil, err
-			}
+		where := filter + " AND " + tag + " IN ('" + strings.Join(tags, "', '") + "')"
+		if err := tx.deleteExactly(ctx, table, n, where, args); err != nil {
+			return nil, err
 		}
 	}
 	return slices.DeleteFunc(all, func(c *copies) bool { return c.n == 0 }), nil
@@ -86,8 +96,16 @@ func takeTags(batch []*copies, found [][]any, rows image.Image) (tags []string, 
 		tagged[tag] = append(tagged[tag], wanted[exactID(row)])
 	}
 	for tag, group := range tagged {
-		if c, count := group[0], int64(len(group)); c != nil && count <= c.n && len(slices.Compact(group)) == 1 {
-			tags, n, c.n = append(tags, tag), n+count, c.n-count
+		c := group[0]
+		count := int64(len(group))
+		if c == nil || count > c.n {
+			continue
+		}
+		allIdentical := len(slices.Compact(group)) == 1
+		if allIdentical {
+			tags = append(tags, tag)
+			n += count
+			c.n -= count
 		}
 	}
 	return tags, n

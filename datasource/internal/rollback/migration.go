@@ -76,17 +76,21 @@ func (tx *transaction) checkTable(ctx context.Context, schemaName, name string, 
 	}
 	tx.batch.deferQueries(queries, func(answers [][][]any) error {
 		fresh, err := tx.cache.Confirm(ctx, tx.Session, t, probe, answers[first:])
-		if err == nil && !fresh {
+		if err != nil {
+			return err
+		}
+		if !fresh {
 			return fmt.Errorf("table %s has been migrated", name)
 		}
-		return err
+		return nil
 	})
 	return t, nil
 }
 
 // tableOf returns the current definition of the table that an entry has changed.
 func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table, error) {
-	schemaName, name := "", rowsOf(e).Table
+	schemaName := ""
+	name := rowsOf(e).Table
 	if tx.how.TableName != nil {
 		schemaName, name = tx.how.TableName(e.Table, name)
 	}
@@ -97,7 +101,8 @@ func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table
 	t, err := tx.table(ctx, schemaName, name, need)
 	if errors.Is(err, meta.ErrNoTable) || errors.Is(err, meta.ErrNotATable) {
 		return nil, fmt.Errorf("if table %s was renamed, give it back its name until the transaction is rolled back: %w", name, err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
 
@@ -115,9 +120,13 @@ func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, e
 	}
 	table, err := tx.tableOf(ctx, e)
 	s := &step{Entry: e, table: table}
-	if err != nil || len(rowsOf(e).Rows) == 0 {
+	if err != nil {
 		return s, err
 	}
+	if len(rowsOf(e).Rows) == 0 {
+		return s, nil
+	}
+
 	names, err := tx.mapColumns(ctx, s)
 	if err != nil {
 		return nil, err
@@ -172,10 +181,13 @@ func (tx *transaction) checkReplaced(ctx context.Context, s *step) error {
 	replaced := unaccounted(s, "was replaced by one without its rows", "put the former table or its rows back")
 	if s.Kind == sqlparse.Delete {
 		rows, err := tx.Session.Query(ctx, "SELECT 1 FROM "+s.table.Quoted(tx.Dialect.ID())+" LIMIT 1")
-		if err == nil && len(rows) == 0 {
+		if err != nil {
+			return err
+		}
+		if len(rows) == 0 {
 			return replaced
 		}
-		return err
+		return nil
 	}
 	former, err := tx.how.ColumnSlots(ctx, tx.Session, s.Shape.OID)
 	if len(former) > 0 { // the former table still exists, and may still contain the change
@@ -191,9 +203,12 @@ func (s *step) checkKey(current image.Image) error {
 		return nil
 	}
 	_, distinct, err := image.Split(s.table, current, image.Image{})
-	if err == nil && len(distinct.Rows) < len(current.Rows) {
+	if err != nil {
+		return err
+	}
+	if len(distinct.Rows) < len(current.Rows) {
 		return unaccounted(s, "has another primary key, and several rows have the same "+strings.Join(s.table.PrimaryKey, ", "),
 			"make these values unique again")
 	}
-	return err
+	return nil
 }

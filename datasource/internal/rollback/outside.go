@@ -47,21 +47,34 @@ func (tx *transaction) checkUndone(s *step, current image.Image) error {
 	if s.initial == nil {
 		return nil
 	}
-	// If the rows differed from the before image when the rollback began, one of its own cascades or triggers has
-	// restored them.
-	if difference, err := tx.compare(s, s.Before, *s.initial); err != nil || difference != nil {
+	initialDifference, err := tx.compare(s, s.Before, *s.initial)
+	if err != nil {
 		return err
 	}
+	if initialDifference != nil {
+		// The rows differed from the before image when the rollback began, so one of its own cascades or triggers has
+		// restored them.
+		return nil
+	}
+
 	changed := mapFields(s.After, func(f image.Field) image.Field {
 		if !f.Key && !s.changes(f.Name) {
-			f.Name = ""
+			f.Name = "" // mapFields drops the field
 		}
 		return f
 	})
-	difference, err := tx.compare(s, changed, current) // nil if only the time of the update has changed
-	if err != nil || difference == nil || slices.ContainsFunc(tx.steps[slices.Index(tx.steps, s)+1:], s.mayBeRevertedBy) {
+	difference, err := tx.compare(s, changed, current)
+	if err != nil {
 		return err
 	}
+	if difference == nil {
+		return nil // The step has changed only the time of the update.
+	}
+	laterSteps := tx.steps[slices.Index(tx.steps, s)+1:]
+	if slices.ContainsFunc(laterSteps, s.mayBeRevertedBy) {
+		return nil
+	}
+
 	tx.outside.undone = cmp.Or(tx.outside.undone, difference)
 	if tx.outside.stopIfUndone {
 		return fmt.Errorf("%w\n%w", s.dirtyError(difference, current), errUndone)
@@ -92,7 +105,10 @@ func (s *step) mayBeRevertedBy(later *step) bool {
 	}
 	changed := undo.Entry{Before: image.Untimed(s.table, s.Before)}.Assigned()
 	shared, _, err := image.Split(s.table, rowsOf(s.Entry), rowsOf(later.Entry))
-	return err == nil && len(shared.Rows) > 0 && (s.Kind != sqlparse.Update || slices.ContainsFunc(changed, later.changes))
+	if err != nil || len(shared.Rows) == 0 {
+		return false // The steps are not known to have a row in common.
+	}
+	return s.Kind != sqlparse.Update || slices.ContainsFunc(changed, later.changes)
 }
 
 // allowsChangedOnly reports whether outsideWriters.changedOnly applies to the step. It does not apply after a migration
@@ -115,8 +131,9 @@ func (tx *transaction) adoptOtherColumns(s *step, current image.Image) {
 		id, _ := s.identify(after)
 		adopted := slices.Clone(after)
 		copyValues(adopted, found[id], func(column string) bool { return !s.changes(column) && !slices.Contains(s.Set, column) })
-		if difference, _ := tx.compare(s, image.Image{Rows: []image.Row{after}}, image.Image{Rows: []image.Row{adopted}}); difference == nil {
-			continue
+		difference, _ := tx.compare(s, image.Image{Rows: []image.Row{after}}, image.Image{Rows: []image.Row{adopted}})
+		if difference == nil {
+			continue // The row has no outside changes.
 		}
 		copy(after, adopted)
 		copyValues(before[id], found[id], func(column string) bool {

@@ -38,10 +38,14 @@ func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []
 		return err
 	}
 	if s.Kind == sqlparse.Update && tx.Dialect.Capabilities().CountsChanged {
-		if altered, _, err := image.Altered(s.table, written, *s.current); err == nil && len(altered.Rows) > 0 && count >= len(altered.Rows) {
+		// The database may count only rows whose values have changed, so the count need only cover these rows.
+		altered, _, err := image.Altered(s.table, written, *s.current)
+		if err == nil && len(altered.Rows) > 0 && count >= len(altered.Rows) {
 			return nil
 		}
 	}
+
+	// The count proves nothing, so read the rows back.
 	expected := written
 	if s.Kind == sqlparse.Insert {
 		expected = image.Image{}
@@ -50,8 +54,12 @@ func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []
 	if err != nil {
 		return err
 	}
-	if difference, err := tx.compareUnstamped(ctx, s, expected, found); err != nil || difference == nil {
+	difference, err := tx.compareUnstamped(ctx, s, expected, found)
+	if err != nil {
 		return err
+	}
+	if difference == nil {
+		return nil
 	}
 	return failure
 }
@@ -64,13 +72,22 @@ func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.
 	}
 	// Ask the database instead of the cached table, which may be out of date: no schema probe detects that a role has
 	// lost a privilege.
-	if hides, err := tx.Session.Query(ctx, tx.how.HidesRows, s.table.Quoted(tx.Dialect.ID())); err != nil || len(hides) == 0 {
+	hides, err := tx.Session.Query(ctx, tx.how.HidesRows, s.table.Quoted(tx.Dialect.ID()))
+	if err != nil {
 		return err
 	}
+	if len(hides) == 0 {
+		return nil
+	}
+
 	_, missing, err := image.Split(s.table, s.After, current)
 	for _, row := range missing.Rows {
-		if gone, err := tx.isGone(ctx, s, row); err != nil || !gone {
-			return cmp.Or(err, hidden(s.table))
+		gone, err := tx.isGone(ctx, s, row)
+		if err != nil {
+			return err
+		}
+		if !gone {
+			return hidden(s.table)
 		}
 	}
 	return err
@@ -80,11 +97,12 @@ func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.
 // works under row-level security, because no policy hides a row from its primary key index.
 func (tx *transaction) isGone(ctx context.Context, s *step, row image.Row) (gone bool, err error) {
 	rows := image.Image{Rows: []image.Row{row}}
-	insert, err := undo.Inverse(tx.Dialect.ID(), s.table, sqlparse.Delete, rows.Rows)
-	err = cmp.Or(err, tx.exec(ctx, "SAVEPOINT qiao_gone"))
-	if err != nil {
+	insert, err := undo.Inverse(tx.Dialect.ID(), s.table, sqlparse.Delete, rows.Rows) // the inverse of a DELETE is an INSERT
+	savepointErr := tx.exec(ctx, "SAVEPOINT qiao_gone")
+	if err := cmp.Or(err, savepointErr); err != nil {
 		return false, err
 	}
+
 	n, refused := tx.Session.Exec(ctx, insert.SQL+tx.how.SkipTakenKey(s.table), insert.Args...)
 	// The database checks other unique indexes and foreign keys after the primary key, so violating them also shows
 	// that the key is free.
@@ -93,5 +111,8 @@ func (tx *transaction) isGone(ctx context.Context, s *step, row image.Row) (gone
 		rows, err = tx.Current(ctx, s.table, rows) // a trigger may have changed the new row's key
 		gone = len(rows.Rows) == 1
 	}
-	return gone, cmp.Or(err, tx.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_gone"), tx.exec(ctx, "RELEASE SAVEPOINT qiao_gone"))
+
+	rollbackErr := tx.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_gone")
+	releaseErr := tx.exec(ctx, "RELEASE SAVEPOINT qiao_gone")
+	return gone, cmp.Or(err, rollbackErr, releaseErr)
 }

@@ -22,7 +22,8 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 		return nil
 	}
 	if s.Kind == sqlparse.Insert {
-		n, child, err := tx.foreignRows(ctx, s, current, slices.DeleteFunc(s.table.Cascades(nil), isHidden))
+		visibleKeys := slices.DeleteFunc(s.table.Cascades(nil), isHidden)
+		n, child, err := tx.foreignRows(ctx, s, current, visibleKeys)
 		if n > 0 {
 			return fmt.Errorf("undo an INSERT into table %s: %d rows of table %s refer to its rows by now, and would go with them: %s",
 				s.table.Name, n, child, waitsForReferences)
@@ -33,9 +34,11 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 		return nil
 	}
 	for _, key := range s.table.References {
-		if n, child, err := tx.disturbedRows(ctx, s, current, key); err != nil {
+		n, child, err := tx.disturbedRows(ctx, s, current, key)
+		if err != nil {
 			return err
-		} else if n > 0 {
+		}
+		if n > 0 {
 			return fmt.Errorf("undo an UPDATE of table %s: %d rows of table %s refer to its new values by now, "+
 				"and would lose these references: %s", s.table.Name, n, child, waitsForReferences)
 		}
@@ -47,9 +50,11 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 // an UPDATE were undone. It also returns the name of the child table.
 func (tx *transaction) disturbedRows(ctx context.Context, s *step, current image.Image, key schema.Reference) (n int, table string, err error) {
 	mayHaveOrphans := key.CascadesToOrphans() && !s.Shape.NoOrphans
-	if key.OnUpdate == schema.NoAction || key.OnUpdate == schema.Cascade && !mayHaveOrphans {
+	if key.OnUpdate == schema.NoAction || (key.OnUpdate == schema.Cascade && !mayHaveOrphans) {
 		return 0, "", nil
 	}
+
+	// Find the rows in which the undo would change a referenced column.
 	var referenced image.Image
 	for _, row := range s.Before.Rows {
 		referenced.Rows = append(referenced.Rows, slices.DeleteFunc(slices.Clone(row), func(f image.Field) bool {
@@ -57,10 +62,14 @@ func (tx *transaction) disturbedRows(ctx context.Context, s *step, current image
 		}))
 	}
 	_, changed, err := image.Altered(s.table, referenced, current)
-	switch {
-	case err != nil || len(changed.Rows) == 0:
+	if err != nil {
 		return 0, "", err
-	case key.OnUpdate == schema.Cascade:
+	}
+	if len(changed.Rows) == 0 {
+		return 0, "", nil
+	}
+
+	if key.OnUpdate == schema.Cascade {
 		n, err = tx.adoptedRows(ctx, s, changed, key)
 		return n, key.Table, err
 	}
@@ -139,9 +148,15 @@ func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Imag
 		if err != nil {
 			return 0, "", err
 		}
+
+		// Remove the rows that belong to the branch.
 		last := slices.Index(tx.steps, s)
 		for i, own := range tx.steps {
-			if own.table.FullName() != child.FullName() || s.Kind == sqlparse.Insert && (i > last || own.Kind != sqlparse.Insert) {
+			if own.table.FullName() != child.FullName() {
+				continue
+			}
+			insertedSoFar := i <= last && own.Kind == sqlparse.Insert
+			if s.Kind == sqlparse.Insert && !insertedSoFar {
 				continue
 			}
 			_, foreign, err = image.Split(child, foreign, rowsOf(own.Entry))
@@ -184,9 +199,11 @@ func (tx *transaction) guardHidden(ctx context.Context, s *step, n int, write fu
 		return err
 	}
 	for i, key := range keys {
-		if changed, err := tx.how.ChangedRows(ctx, tx.Session, key.Schema, key.Table); err != nil {
+		changed, err := tx.how.ChangedRows(ctx, tx.Session, key.Schema, key.Table)
+		if err != nil {
 			return err
-		} else if changed > expected[i] {
+		}
+		if changed > expected[i] {
 			return fmt.Errorf("rows of table %s refer to its inserted rows by now, and would go with them: %s", key.Table, waitsForReferences)
 		}
 	}

@@ -27,8 +27,9 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 	undropped := renamed(first, names)
 	image.Kept(s.table, undropped, &undropped)
 	for _, f := range first.Rows[0] {
-		taken := slices.Contains(slices.Collect(maps.Values(names)), f.Name)
-		moved, present := names[f.Name] != "", hasColumn(s.table, f.Name) && !taken
+		taken := slices.Contains(slices.Collect(maps.Values(names)), f.Name) // another recorded column has this name now
+		moved := names[f.Name] != ""
+		present := hasColumn(s.table, f.Name) && !taken
 		if moved && present && s.writes(f.Name) {
 			// Either column may be the one in use, and the new column may hold a copy of the values.
 			return nil, unaccounted(s, "has a new column "+f.Name+" beside the former one, now called "+names[f.Name], "take that migration back")
@@ -36,10 +37,18 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 		if moved || present {
 			continue
 		}
-		if _, found := undropped.Rows[0].Field(f.Name); !found || !f.Key && !s.writes(f.Name) && len(renamed(first, names).Rows[0]) > 1 {
+
+		// The column is missing. Leave it out if it was certainly dropped, or if the undo does not need it.
+		if _, mayBeRenamed := undropped.Rows[0].Field(f.Name); !mayBeRenamed {
 			names[f.Name] = ""
 			continue
 		}
+		isNeeded := f.Key || s.writes(f.Name)
+		if !isNeeded && len(renamed(first, names).Rows[0]) > 1 { // at least one column must remain
+			names[f.Name] = ""
+			continue
+		}
+
 		// This error is retryable, because the migration may still be running and its later steps may resolve the
 		// problem.
 		s.doubt = fmt.Errorf("table %s has lost the column %s since the undo record was written; "+
@@ -94,16 +103,23 @@ func (s *step) successor(lost string) string {
 		return slices.IndexFunc(s.Shape.Columns, func(c [2]string) bool { return strings.EqualFold(c[0], name) })
 	}
 	i := position(lost)
-	now := s.currentShape().Columns
-	if i < 0 || i >= len(now) || position(now[i][0]) >= 0 || now[i][1] != s.Shape.Columns[i][1] {
+	now := s.currentShape().Columns // pairs of name and type
+	if i < 0 || i >= len(now) {
 		return ""
 	}
+	isNewColumn := position(now[i][0]) < 0
+	hasSameType := now[i][1] == s.Shape.Columns[i][1]
+	if !isNewColumn || !hasSameType {
+		return ""
+	}
+
 	c := s.table.Columns[i]
 	for _, row := range s.After.Rows {
 		f, _ := row.Field(lost)
 		value, isSet := untyped(f.Value).(string)
 		isDefault := value == untyped(c.Default) || value == untyped(image.Decimal(fmt.Sprint(c.Default)))
-		if isSet && !isDefault && strings.Trim(value, "0-: \x00") != "" && !c.Generated {
+		isZero := strings.Trim(value, "0-: \x00") == "" // such as 0, "" or 0000-00-00 00:00:00
+		if isSet && !isDefault && !isZero && !c.Generated {
 			return c.Name
 		}
 	}

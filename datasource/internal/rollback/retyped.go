@@ -24,25 +24,33 @@ const formerType = "give the column its former type"
 // values for the current types. The database completes the conversion when the values are written, and verify checks
 // that no data was lost.
 func (tx *transaction) convert(ctx context.Context, s *step, names map[string]string, utc undo.Entry) error {
-	now := s.currentShape().Columns
+	now := s.currentShape().Columns // pairs of name and type
 	s.retyped = map[string]string{}
 	for _, was := range s.Shape.Columns {
-		name := cmp.Or(names[was[0]], was[0])
+		oldName, oldType := was[0], was[1]
+		name := cmp.Or(names[oldName], oldName)
 		i := slices.IndexFunc(now, func(c [2]string) bool { return strings.EqualFold(c[0], name) })
-		if i < 0 || now[i][1] == was[1] {
+		if i < 0 {
 			continue
 		}
-		s.retyped[strings.ToLower(name)] = was[1]
+		newType := now[i][1]
+		if newType == oldType {
+			continue
+		}
+		s.retyped[strings.ToLower(name)] = oldType
 		if s.Kind == sqlparse.Insert && s.table.IsKey(name) { // a row that is not found may have another key now
 			s.doubt = unaccounted(s, "has another type for its key "+name+", and the inserted rows are not found unchanged", formerType)
 		}
-		if tx.how.Zoned != nil && tx.how.Zoned(was[1]) != tx.how.Zoned(now[i][1]) {
+		if tx.how.Zoned != nil && tx.how.Zoned(oldType) != tx.how.Zoned(newType) {
 			if err := tx.checkZone(ctx, s, name, utc.Before); err != nil {
 				return err
 			}
 		}
 	}
-	return cmp.Or(tx.convertValues(s, s.Before, utc.Before), tx.convertValues(s, s.After, utc.After))
+
+	beforeErr := tx.convertValues(s, s.Before, utc.Before)
+	afterErr := tx.convertValues(s, s.After, utc.After)
+	return cmp.Or(beforeErr, afterErr)
 }
 
 // convertValues converts the values of img in place. utc is the same image with its timestamps decoded in UTC.
@@ -59,11 +67,13 @@ func (tx *transaction) convertValues(s *step, img, utc image.Image) (err error) 
 			} else if tx.how.Retype != nil {
 				row[j].Value, err = tx.how.Retype(c, f.Value, utc.Rows[i][j].Value)
 			}
-			if err != nil && s.isRetyped(f.Name) {
-				return unaccounted(s, fmt.Sprintf("has a new type that does not take a recorded value (%v)", err), formerType)
-			} else if err != nil {
-				return fmt.Errorf("%w: table %s: %w", undo.ErrForeign, s.table.Name, err)
+			if err == nil {
+				continue
 			}
+			if s.isRetyped(f.Name) {
+				return unaccounted(s, fmt.Sprintf("has a new type that does not take a recorded value (%v)", err), formerType)
+			}
+			return fmt.Errorf("%w: table %s: %w", undo.ErrForeign, s.table.Name, err)
 		}
 	}
 	return nil
@@ -76,7 +86,12 @@ func (tx *transaction) checkZone(ctx context.Context, s *step, column string, ut
 	local, err := tx.Session.Query(ctx, tx.how.LocalZone)
 	for i, row := range s.Before.Rows {
 		f, _ := row.Field(column)
-		if inUTC, _ := utc.Rows[i].Field(column); f.Value != nil && (len(local) > 0 || !image.Equal(f.Value, inUTC.Value)) {
+		inUTC, _ := utc.Rows[i].Field(column)
+		if f.Value == nil {
+			continue
+		}
+		involvesOtherZone := len(local) > 0 || !image.Equal(f.Value, inUTC.Value)
+		if involvesOtherZone {
 			return unaccounted(s, "has gained or lost a time zone in its column "+column, formerType)
 		}
 	}
@@ -125,7 +140,10 @@ func untyped(v any) any {
 	case nil:
 		return nil
 	case bool:
-		text = map[bool]string{false: "0", true: "1"}[v]
+		text = "0"
+		if v {
+			text = "1"
+		}
 	case float32:
 		text = strconv.FormatFloat(float64(v), 'f', -1, 32)
 	case float64:
@@ -139,14 +157,21 @@ func untyped(v any) any {
 	case image.Array:
 		text = v.Text
 	}
+
+	// Remove trailing zeros from a fraction.
 	if _, err := strconv.ParseFloat(text, 64); err == nil && strings.Contains(text, ".") {
 		return strings.TrimSuffix(strings.TrimRight(text, "0"), ".")
 	}
+
+	// Encode a JSON document again, which sorts its keys and removes its spaces.
 	var document any
 	decoder := json.NewDecoder(strings.NewReader(text))
-	if decoder.UseNumber(); json.Valid([]byte(text)) && decoder.Decode(&document) == nil {
+	decoder.UseNumber()
+	if json.Valid([]byte(text)) && decoder.Decode(&document) == nil {
 		sorted, _ := json.Marshal(document) // a decoded document always encodes
 		return string(sorted)
 	}
+
+	// Remove the padding of a string, and the time of day from a date at midnight.
 	return strings.TrimSuffix(strings.TrimRight(text, " "), " 00:00:00")
 }

@@ -52,7 +52,7 @@ type Options struct {
 
 // New returns a Runner that works on the connections of pool.
 func New(d dialect.Dialect, pool *sidepool.Pool, log *undolog.Log, tables *meta.Cache, options Options) *Runner {
-	return &Runner{d, pool, log, tables, newAttempts(), options}
+	return &Runner{dialect: d, pool: pool, log: log, tables: tables, attempts: newAttempts(), options: options}
 }
 
 // Close cancels the running rollbacks and waits for them.
@@ -84,16 +84,24 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 // advice to the error.
 func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) error {
 	resolved := ext.BranchResolved.In(b.ApplicationData)
-	w := outsideWriters{changedOnly: r.options.CompareChangedOnly, stopIfUndone: ext.BranchChecked.In(b.ApplicationData) && !resolved}
+	w := outsideWriters{
+		changedOnly:  r.options.CompareChangedOnly,
+		stopIfUndone: ext.BranchChecked.In(b.ApplicationData) && !resolved,
+	}
 	err := r.run(ctx, b, own, &w)
 	dirty := errors.Is(err, ErrDirty)
-	if w.undone != nil && (err == nil || dirty) && !resolved && !ext.BranchRetried.In(b.ApplicationData) {
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardAlreadyUndone, XID: b.XID, Table: w.undone.Table, Branch: b.ID, Cause: fmt.Sprintf(
+
+	foundUndoneRows := w.undone != nil && (err == nil || dirty)
+	if foundUndoneRows && !resolved && !ext.BranchRetried.In(b.ApplicationData) {
+		cause := fmt.Sprintf(
 			"the rollback of branch %d on %s found rows already as they were before it, so another writer's change may be lost: %s",
-			b.ID, protocol.HideCredentials(b.ResourceID), w.undone)})
+			b.ID, protocol.HideCredentials(b.ResourceID), w.undone)
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardAlreadyUndone, XID: b.XID, Table: w.undone.Table, Branch: b.ID, Cause: cause})
 	}
+
 	if dirty && w.otherColumns { // only a dry run shows whether the other statements could be undone too
-		w.changedOnly, w.dryRun = true, true
+		w.changedOnly = true
+		w.dryRun = true
 		if errors.Is(r.run(ctx, b, own, &w), errDryRun) {
 			return fmt.Errorf("%w\n%s", err, changedOnlyAdvice)
 		}
@@ -132,7 +140,11 @@ func (r *Runner) run(ctx context.Context, request rm.Branch, own Origin, w *outs
 	if err != nil {
 		return err
 	}
-	b := branch{undolog.Key{XID: request.XID, BranchID: request.ID}, origin != nil, wouldSeeRecord}
+	b := branch{
+		key:            undolog.Key{XID: request.XID, BranchID: request.ID},
+		hasOrigin:      origin != nil,
+		wouldSeeRecord: wouldSeeRecord,
+	}
 	if r.options.Pipelined && !w.dryRun {
 		if err := r.runPipelined(ctx, b, w); !errors.Is(err, errStepwise) {
 			return err
@@ -155,11 +167,7 @@ func (r *Runner) runPipelined(ctx context.Context, b branch, w *outsideWriters) 
 			return errStepwise
 		}
 		tx.Session = tx.batch
-		err := tx.undoBranch(ctx, b)
-		if err == nil {
-			err = tx.batch.commit(ctx)
-		}
-		if err == nil {
+		if err := tx.undoAndCommitBatch(ctx, b); err == nil {
 			return nil
 		}
 		s.Rollback(ctx)
@@ -168,6 +176,14 @@ func (r *Runner) runPipelined(ctx context.Context, b branch, w *outsideWriters) 
 		}
 		return errStepwise
 	})
+}
+
+// undoAndCommitBatch undoes a branch in tx.batch, and commits the batch.
+func (tx *transaction) undoAndCommitBatch(ctx context.Context, b branch) error {
+	if err := tx.undoBranch(ctx, b); err != nil {
+		return err
+	}
+	return tx.batch.commit(ctx)
 }
 
 // runStepwise undoes a branch with one statement per round trip. It starts a new attempt after errors that a repetition
@@ -192,28 +208,34 @@ func (r *Runner) runStepwise(ctx context.Context, b branch, w *outsideWriters) (
 			}
 			return err
 		})
-		switch class := r.dialect.Classify(err); {
+
+		class := r.dialect.Classify(err)
+		switch {
 		case optimistic && class.Is(dialect.Constraint):
-			optimistic = false
+			optimistic = false // The next attempt uses savepoints.
+			continue
 		case class.Is(dialect.Deadlock), errors.Is(err, undolog.ErrLateRecord):
+			continue
 		case err == nil, errors.Is(err, errDryRun):
 			return err
+		}
+
+		// Reload the tables, because a probe detects neither changed privileges nor the objects that privileges hide.
+		for key := range tx.tables {
+			schemaName, name := key[0], key[1]
+			r.tables.Invalidate(schemaName, name)
+		}
+		dirty := errors.Is(err, ErrDirty)
+		switch {
+		case attempt == 0 && (dirty || class.Is(dialect.StaleSchema) || tx.needsUnset()):
+			// Try again, with the reloaded tables and, if the connection was discarded, on another connection.
+		case !tx.ownRole && tx.mayBeSession(err, class):
+			// The statement's role may have lost a permission that the data source's role has.
+			asStatement = err
+		case dirty:
+			return err
 		default:
-			for name := range tx.tables {
-				// Reload the tables, because a probe detects neither changed privileges nor the objects that privileges
-				// hide.
-				r.tables.Invalidate(name[0], name[1])
-			}
-			switch dirty := errors.Is(err, ErrDirty); {
-			case attempt == 0 && (dirty || class.Is(dialect.StaleSchema) || tx.needsUnset()):
-			case !tx.ownRole && tx.mayBeSession(err, class):
-				// The statement's role may have lost a permission that the data source's role has.
-				asStatement = err
-			case dirty:
-				return err
-			default:
-				return cmp.Or(asStatement, err)
-			}
+			return cmp.Or(asStatement, err)
 		}
 	}
 	return err

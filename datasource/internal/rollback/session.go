@@ -61,6 +61,9 @@ func (tx *transaction) needsUnset() bool {
 // mayBeCausedBySession reports whether err may have been caused by the role, search path or settings that applySession
 // applied.
 func (tx *transaction) mayBeSession(err error, class dialect.Class) bool {
-	return tx.switched && (errors.Is(err, ErrHidden) || class.Is(dialect.Denied|dialect.StaleSchema)) ||
-		tx.needsUnset() && (errors.Is(err, ErrHidden) || class.Is(dialect.Recoverable))
+	rowsHidden := errors.Is(err, ErrHidden)
+	if tx.switched && (rowsHidden || class.Is(dialect.Denied|dialect.StaleSchema)) {
+		return true
+	}
+	return tx.needsUnset() && (rowsHidden || class.Is(dialect.Recoverable))
 }

@@ -78,11 +78,14 @@ func rowsOf(e undo.Entry) image.Image {
 // undoBranch reads and deletes the undo record of a branch, and restores its rows.
 func (tx *transaction) undoBranch(ctx context.Context, b branch) error {
 	record, err := tx.log.Take(ctx, tx.Session, b.key)
-	if err == nil && record == nil && !b.wouldSeeRecord {
-		return errOtherDatabase
-	}
-	if err != nil || record == nil {
+	if err != nil {
 		return err
+	}
+	if record == nil {
+		if !b.wouldSeeRecord {
+			return errOtherDatabase
+		}
+		return nil // The branch never committed, or has already been undone.
 	}
 	tx.defaultsToUTF8 = b.hasOrigin || record.Java
 	return tx.undoRecord(ctx, record)
@@ -90,7 +93,8 @@ func (tx *transaction) undoBranch(ctx context.Context, b branch) error {
 
 // undoRecord prepares the session, locks the rows of all entries of a record, and then undoes the entries.
 func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (err error) {
-	tx.java, tx.inUTC = record.Java, record.InUTC()
+	tx.java = record.Java
+	tx.inUTC = record.InUTC()
 	if !tx.optimistic {
 		if err := tx.exec(ctx, tx.how.DeferConstraints); err != nil {
 			return fmt.Errorf("defer the check of foreign keys: %w", err)
@@ -159,17 +163,7 @@ func (tx *transaction) readerOf(s *step) rowread.Reader {
 func (tx *transaction) undoSteps(ctx context.Context) error {
 	mergeKeyless(tx.steps)
 	for i, s := range slices.Backward(tx.steps) {
-		waiting := len(tx.blocked) > 0
-		err := tx.undoStep(ctx, s)
-		if waiting && (errors.Is(err, ErrDirty) || errors.Is(err, ErrHidden)) {
-			// A row that seems to be missing may be a blocked row that has not been restored yet.
-			err = tx.breakCycle(ctx)
-			if err == nil {
-				err = tx.undoStep(ctx, s)
-			}
-		} else if waiting && err == nil {
-			err = tx.retryBlocked(ctx)
-		}
+		err := tx.undoStepAndRetryBlocked(ctx, s)
 		if errors.Is(err, ErrDirty) && !tx.trial {
 			tx.outside.otherColumns = !tx.outside.changedOnly && s.comparesInPart()
 			err = tx.withDifferences(ctx, tx.steps[:i+1], err)
@@ -181,6 +175,26 @@ func (tx *transaction) undoSteps(ctx context.Context) error {
 	return tx.breakCycle(ctx)
 }
 
+// undoStepAndRetryBlocked undoes a step, and then retries the blocked rows of the steps that were undone before it.
+func (tx *transaction) undoStepAndRetryBlocked(ctx context.Context, s *step) error {
+	hadBlockedRows := len(tx.blocked) > 0
+	err := tx.undoStep(ctx, s)
+	if !hadBlockedRows {
+		return err
+	}
+	if errors.Is(err, ErrDirty) || errors.Is(err, ErrHidden) {
+		// A row that seems to be missing may be a blocked row that has not been restored yet.
+		if err := tx.breakCycle(ctx); err != nil {
+			return err
+		}
+		return tx.undoStep(ctx, s)
+	}
+	if err != nil {
+		return err
+	}
+	return tx.retryBlocked(ctx)
+}
+
 // undoStep restores the rows of a step if they still equal its after image. Rows that violate a constraint are added to
 // tx.blocked.
 func (tx *transaction) undoStep(ctx context.Context, s *step) error {
@@ -190,11 +204,13 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 	if s.changedNothing() {
 		return nil
 	}
+
+	// Check that the rows need to be restored, and that restoring them is safe.
 	current, err := tx.lock(ctx, s)
-	if err == nil {
-		err = tx.checkMissing(ctx, s, current)
-	}
 	if err != nil {
+		return err
+	}
+	if err := tx.checkMissing(ctx, s, current); err != nil {
 		return err
 	}
 	if s.Extension == undo.Debit {
@@ -202,8 +218,12 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 			return err
 		}
 	}
-	if undone, err := tx.alreadyUndone(ctx, s, current); err != nil || undone {
+	undone, err := tx.alreadyUndone(ctx, s, current)
+	if err != nil {
 		return err
+	}
+	if undone {
+		return nil
 	}
 	if err := tx.checkEffects(s); err != nil {
 		return err
@@ -218,13 +238,16 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 		rows = s.After.Rows
 	}
 	blocked, err := tx.write(ctx, s, rows)
-	if err == nil && len(blocked.rows) == 0 && s.Kind == sqlparse.Update && updatesItself(s.table) {
+	if err != nil {
+		return err
+	}
+	if len(blocked.rows) == 0 && s.Kind == sqlparse.Update && updatesItself(s.table) {
 		// Write the rows again, because restoring some rows has fired the ON UPDATE action and changed the references
 		// of other rows.
 		blocked, err = tx.write(ctx, s, rows)
-	}
-	if err != nil {
-		return err
+		if err != nil {
+			return err
+		}
 	}
 	if len(blocked.rows) > 0 {
 		tx.blocked = append(tx.blocked, blocked)
@@ -260,15 +283,20 @@ func (tx *transaction) alreadyUndone(ctx context.Context, s *step, current image
 		tx.adoptOtherColumns(s, current)
 	}
 	dirty, err := tx.compareUnstamped(ctx, s, s.After, current)
-	if err != nil || dirty == nil {
+	if err != nil {
 		return false, err
+	}
+	if dirty == nil {
+		return false, nil // The rows equal the after image.
 	}
 	if s.doubt != nil {
 		return false, s.doubt
 	}
-	if difference, err := tx.compare(s, s.Before, current); err != nil {
+	difference, err := tx.compare(s, s.Before, current)
+	if err != nil {
 		return false, err
-	} else if difference == nil {
+	}
+	if difference == nil {
 		return true, tx.checkUndone(s, current)
 	}
 	return false, s.dirtyError(dirty, current)
@@ -280,13 +308,14 @@ func (s *step) dirtyError(first *image.Difference, current image.Image) error {
 	if err != nil {
 		return err
 	}
-	return &DirtyError{*first, strings.Join(rows, "\n")}
+	return &DirtyError{Difference: *first, Rows: strings.Join(rows, "\n")}
 }
 
 // compare returns the first difference between an image of the step and the rows that were found, or nil if they match.
 // It ignores last-update timestamps, and allows for retyped columns and for the precision of Java's records.
 func (tx *transaction) compare(s *step, expected, found image.Image) (*image.Difference, error) {
-	expected, found = s.comparable(image.Untimed(s.table, expected)), s.comparable(found)
+	expected = s.comparable(image.Untimed(s.table, expected))
+	found = s.comparable(found)
 	if tx.java && tx.how.LossyJava {
 		return image.DiffAsJava(s.table, expected, found)
 	}

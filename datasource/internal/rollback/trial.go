@@ -47,16 +47,26 @@ func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Ch
 func (tx *transaction) compareUnstamped(ctx context.Context, s *step, expected, found image.Image) (*image.Difference, error) {
 	for {
 		difference, err := tx.compare(s, expected, found)
-		if difference == nil || !slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool { return r.Hidden || r.Trusted }) {
+		if difference == nil {
+			return nil, err
+		}
+		triggerMayStamp := slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool { return r.Hidden || r.Trusted })
+		if !triggerMayStamp {
 			return difference, err
 		}
 		i := timeColumn(s.table, difference)
 		if i < 0 {
 			return difference, nil
 		}
-		if replaced, err := tx.triggerReplaces(ctx, s.table, difference.Column, expected, found); err != nil || !replaced {
+		replaced, err := tx.triggerReplaces(ctx, s.table, difference.Column, expected, found)
+		if err != nil {
 			return difference, err
 		}
+		if !replaced {
+			return difference, nil
+		}
+
+		// Mark the column in a copy of the table, and compare again.
 		table := *s.table
 		table.Columns = slices.Clone(table.Columns)
 		table.Columns[i].Stamped = true
@@ -80,17 +90,27 @@ func timeColumn(table *schema.Table, d *image.Difference) int {
 // time column that differs.
 func (tx *transaction) compareRestored(ctx context.Context, s *step, expected, written image.Image) (*image.Difference, error) {
 	unseen := slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen })
-	for repaired := map[string]bool{}; ; {
+	repaired := map[string]bool{} // the columns that have had their separate UPDATE
+	for {
 		found, err := tx.Current(ctx, s.table, written)
 		if err != nil {
 			return nil, fmt.Errorf("read the restored rows of table %s: %w", s.table.Name, err)
 		}
 		difference, err := tx.compareUnstamped(ctx, s, expected, found)
-		if err != nil || difference == nil || !unseen || repaired[difference.Column] || timeColumn(s.table, difference) < 0 {
+		if err != nil {
 			return difference, err
 		}
+		if difference == nil {
+			return nil, nil
+		}
+		mayRepair := unseen && !repaired[difference.Column] && timeColumn(s.table, difference) >= 0
+		if !mayRepair {
+			return difference, nil
+		}
+
+		repaired[difference.Column] = true
 		update := *s
-		update.Kind, repaired[difference.Column] = sqlparse.Update, true
+		update.Kind = sqlparse.Update
 		tx.probed += len(expected.Rows)
 		if _, err := tx.write(ctx, &update, onlyColumn(s.table, expected, difference.Column).Rows); err != nil {
 			return nil, err
@@ -114,22 +134,31 @@ func onlyColumn(table *schema.Table, rows image.Image, column string) (narrow im
 // expected value to one row, reads the row back, and rolls back to a savepoint.
 func (tx *transaction) triggerReplaces(ctx context.Context, table *schema.Table, column string, expected, found image.Image) (bool, error) {
 	wanted, _, err := image.Altered(table, image.Untimed(table, onlyColumn(table, expected, column)), found)
-	if err != nil || len(wanted.Rows) == 0 { // the rows differ in more than this column
-		return false, nil
+	if err != nil || len(wanted.Rows) == 0 {
+		return false, nil // In both cases, the rows differ in more than this column.
 	}
 	wanted.Rows = wanted.Rows[:1]
 	update, err := undo.Inverse(tx.Dialect.ID(), table, sqlparse.Update, wanted.Rows)
-	err = cmp.Or(err, tx.exec(ctx, "SAVEPOINT qiao_stamp"))
-	if err != nil {
+	savepointErr := tx.exec(ctx, "SAVEPOINT qiao_stamp")
+	if err := cmp.Or(err, savepointErr); err != nil {
 		return false, err
 	}
+
 	tx.probed++
 	var difference *image.Difference
 	if _, refused := tx.Session.Exec(ctx, update.SQL, update.Args...); refused == nil {
-		found, err = tx.Current(ctx, table, wanted)
-		if err == nil {
-			difference, err = image.Diff(table, wanted, found)
-		}
+		difference, err = tx.diffWithCurrent(ctx, table, wanted)
 	}
-	return difference != nil, cmp.Or(err, tx.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_stamp"))
+	rollbackErr := tx.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_stamp")
+	return difference != nil, cmp.Or(err, rollbackErr)
+}
+
+// diffWithCurrent reads the rows with the keys of expected, and returns their first difference from expected, or
+// nil.
+func (tx *transaction) diffWithCurrent(ctx context.Context, table *schema.Table, expected image.Image) (*image.Difference, error) {
+	found, err := tx.Current(ctx, table, expected)
+	if err != nil {
+		return nil, err
+	}
+	return image.Diff(table, expected, found)
 }

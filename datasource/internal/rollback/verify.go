@@ -22,18 +22,22 @@ func (tx *transaction) checkEffects(s *step) error {
 	// unnoticed.
 	probed := s.Shape.Columns != nil
 	for _, r := range s.table.Triggers {
-		fires := firesOnUndo(r, s.Kind) || !probed && s.Kind != sqlparse.Update && (r.Insert || r.Delete)
-		if fires && !r.Local && !r.ReadOnly && !r.Trusted && r.Name != schema.Unseen {
+		mayHaveFiredUnnoticed := !probed && s.Kind != sqlparse.Update && (r.Insert || r.Delete)
+		fires := firesOnUndo(r, s.Kind) || mayHaveFiredUnnoticed
+		isHarmless := r.Local || r.ReadOnly || r.Trusted
+		if fires && !isHarmless && r.Name != schema.Unseen {
 			return unaccounted(s, "has the trigger "+r.Name+", which may change other rows",
 				"drop the trigger for the time being, or add it to Config.TrustedTriggers")
 		}
 	}
 	for _, h := range s.table.Hazards {
-		concerns := map[sqlparse.Kind]bool{sqlparse.Insert: h.Insert, sqlparse.Update: h.Update, sqlparse.Delete: h.Delete}
-		if concerns[s.Kind] && h.Rule {
+		if !hazardAppliesTo(h, s.Kind) {
+			continue
+		}
+		if h.Rule {
 			return unaccounted(s, "has changed: "+h.Reason, "disable the rule for the time being")
 		}
-		if concerns[s.Kind] && h.Trigger == schema.Unseen && probed {
+		if h.Trigger == schema.Unseen && probed {
 			return unaccounted(s, "has changed: "+h.Reason, "look for lost rows; "+h.Remedy)
 		}
 	}
@@ -43,6 +47,19 @@ func (tx *transaction) checkEffects(s *step) error {
 	return nil
 }
 
+// hazardAppliesTo reports whether a hazard of a table applies to statements of the given kind.
+func hazardAppliesTo(h schema.Hazard, kind sqlparse.Kind) bool {
+	switch kind {
+	case sqlparse.Insert:
+		return h.Insert
+	case sqlparse.Update:
+		return h.Update
+	case sqlparse.Delete:
+		return h.Delete
+	}
+	return false
+}
+
 // checkCascades returns an error if the table has a foreign key that phase one did not record, but that may have
 // existed and cascaded when the statement ran.
 func (tx *transaction) checkCascades(ctx context.Context, s *step) error {
@@ -50,9 +67,11 @@ func (tx *transaction) checkCascades(ctx context.Context, s *step) error {
 		return nil
 	}
 	for _, key := range s.NewCascades(s.table) {
-		if overlooked, err := tx.how.MayOverlook(ctx, tx.Session, s.table, key); err != nil {
+		overlooked, err := tx.how.MayOverlook(ctx, tx.Session, s.table, key)
+		if err != nil {
 			return err
-		} else if overlooked {
+		}
+		if overlooked {
 			return unnoticed(s, "a foreign key from "+schema.FullName(key.Schema, key.Table))
 		}
 	}
@@ -67,18 +86,30 @@ func unnoticed(s *step, what string) error {
 
 // firesOnUndo reports whether undoing a statement of the kind fires a trigger.
 func firesOnUndo(r schema.Trigger, kind sqlparse.Kind) bool {
-	return kind == sqlparse.Insert && r.Delete || kind == sqlparse.Update && r.Update || kind == sqlparse.Delete && r.Insert
+	switch kind {
+	case sqlparse.Insert:
+		return r.Delete
+	case sqlparse.Update:
+		return r.Update
+	case sqlparse.Delete:
+		return r.Insert
+	}
+	return false
 }
 
 // mayDeviate reports whether the database may store different values than the undo of a step writes, because of a
 // trigger or a changed column type.
 func (s *step) mayDeviate() bool {
 	storesValues := s.Kind != sqlparse.Insert
-	return storesValues && len(s.retyped) > 0 ||
-		s.Kind == sqlparse.Delete && len(s.table.Hazards) > 0 || // such as a trigger that sets the time of creation
-		slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool {
-			return firesOnUndo(r, s.Kind) || storesValues && r.Name == schema.Unseen
-		})
+	if storesValues && len(s.retyped) > 0 {
+		return true
+	}
+	if s.Kind == sqlparse.Delete && len(s.table.Hazards) > 0 { // such as a trigger that sets the time of creation
+		return true
+	}
+	return slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool {
+		return firesOnUndo(r, s.Kind) || (storesValues && r.Name == schema.Unseen)
+	})
 }
 
 // verify reads the restored rows back, and checks that they are as they were before the step. It skips the blocked
@@ -97,8 +128,10 @@ func (tx *transaction) verify(ctx context.Context, s *step, rows, blocked []imag
 	}
 	difference, err := tx.compareRestored(ctx, s, expected, written)
 	switch {
-	case err != nil || difference == nil:
+	case err != nil:
 		return err
+	case difference == nil:
+		return nil
 	case tx.trial:
 		return errors.New(difference.String())
 	case s.isRetyped(difference.Column) || len(s.table.Triggers)+len(s.table.Hazards) == 0:

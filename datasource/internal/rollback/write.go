@@ -43,21 +43,24 @@ func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (bl
 		return blocked, err
 	}
 	tx.written.add(s)
-	all := rows
+
+	// Each pass writes the rows that the previous pass left blocked, in the opposite order.
 	count := 0
-	for rows = slices.Clone(rows); len(rows) > 0; rows = blocked.rows {
-		slices.Reverse(rows)
+	pending := slices.Clone(rows)
+	for len(pending) > 0 {
+		slices.Reverse(pending)
 		blocked = blockedRows{step: s}
-		for _, batch := range tx.batches(s, rows) {
+		for _, batch := range tx.batches(s, pending) {
 			if err := tx.bisect(ctx, batch, &blocked, &count); err != nil {
 				return blockedRows{}, err
 			}
 		}
-		if len(blocked.rows) == len(rows) {
-			break
+		if len(blocked.rows) == len(pending) {
+			break // This pass has made no progress.
 		}
+		pending = blocked.rows
 	}
-	return blocked, tx.checkCount(ctx, s, all, blocked.rows, count)
+	return blocked, tx.checkCount(ctx, s, rows, blocked.rows, count)
 }
 
 // batches splits rows into groups that each fit into one inverse statement.
@@ -69,8 +72,11 @@ func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row
 	if s.Kind == sqlparse.Update {
 		limit = maxUpdatedRows
 	}
-	limit = max(min(limit, maxArgs/((len(s.table.PrimaryKey)+1)*len(rows[0]))), 1) // an UPDATE repeats the key for each value
-	first, size := 0, 0
+	argsPerRow := (len(s.table.PrimaryKey) + 1) * len(rows[0]) // an UPDATE repeats the key for each value
+	limit = max(min(limit, maxArgs/argsPerRow), 1)
+
+	first := 0 // the index of the current batch's first row
+	size := 0  // the size of the current batch in bytes
 	for i, row := range rows {
 		n := sizeOf(row)
 		if i > first && (i-first == limit || size+n > maxBytes) {
@@ -97,9 +103,12 @@ func sizeOf(rows ...image.Row) (size int) {
 func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *blockedRows, count *int) error {
 	s := blocked.step
 	st, err := undo.Inverse(tx.Dialect.ID(), s.table, s.Kind, rows)
-	if err != nil || st.SQL == "" {
-		*count += len(rows)
+	if err != nil {
 		return err
+	}
+	if st.SQL == "" { // There is nothing to write, so the rows count as restored.
+		*count += len(rows)
+		return nil
 	}
 	err = tx.guardHidden(ctx, s, len(rows), func() error {
 		n, err := tx.try(ctx, s.table, rows, dialect.Statement(st))

@@ -25,7 +25,8 @@ type rowID struct{ table, key string }
 func idOf(table *schema.Table, row image.Row) rowID {
 	id := rowID{table: table.FullName()}
 	for _, name := range table.PrimaryKey {
-		switch f, _ := row.Field(name); f.Value.(type) {
+		f, _ := row.Field(name)
+		switch f.Value.(type) {
 		case int32, int64, uint64:
 			id.key += fmt.Sprint(f.Value, " ")
 		default:
@@ -37,11 +38,16 @@ func idOf(table *schema.Table, row image.Row) rowID {
 
 // add records that the rows of a step are about to be written.
 func (w *written) add(s *step) {
-	t, rows := s.table, rowsOf(s.Entry).Rows
+	t := s.table
+	rows := rowsOf(s.Entry).Rows
 	cascades := slices.ContainsFunc(t.References, func(k schema.Reference) bool {
-		return k.OnUpdate != schema.NoAction || k.OnDelete != schema.NoAction && s.Kind == sqlparse.Insert
+		return k.OnUpdate != schema.NoAction || (k.OnDelete != schema.NoAction && s.Kind == sqlparse.Insert)
 	})
-	w.anything = w.anything || cascades || len(t.Hazards)+len(t.Triggers) > 0 || t.Partitioned || t.Root != ""
+	mayHaveSideEffects := cascades || len(t.Hazards) > 0 || len(t.Triggers) > 0
+	mayHaveOtherName := t.Partitioned || t.Root != "" // the rows of a partitioned table are also reachable under other names
+	if mayHaveSideEffects || mayHaveOtherName {
+		w.anything = true
+	}
 	if w.anything {
 		return
 	}
@@ -61,10 +67,16 @@ func (w *written) add(s *step) {
 
 // affects reports whether the rollback's writes so far may have changed the rows of a step, or their visibility.
 func (w *written) affects(s *step) bool {
-	if w.anything || s.table.Policies && len(w.tables) > 0 { // a policy may read any table
+	if w.anything {
 		return true
 	}
-	return w.tables[s.table.FullName()] && slices.ContainsFunc(rowsOf(s.Entry).Rows, func(row image.Row) bool {
+	if s.table.Policies && len(w.tables) > 0 { // a policy may read any table
+		return true
+	}
+	if !w.tables[s.table.FullName()] {
+		return false
+	}
+	return slices.ContainsFunc(rowsOf(s.Entry).Rows, func(row image.Row) bool {
 		id := idOf(s.table, row)
 		return id.key == "" || w.rows[id] || w.rows[rowID{table: id.table}]
 	})

@@ -26,9 +26,15 @@ func (r Reader) Referenced(ctx context.Context, table *schema.Table, rows image.
 		return nil, nil
 	}
 	d := r.Dialect
-	if act, err := d.ForeignKeysAct(ctx, r.Session); err != nil || !act {
+	enforced, err := d.ForeignKeysAct(ctx, r.Session)
+	if err != nil {
 		return nil, err
 	}
+	if !enforced {
+		return nil, nil
+	}
+
+	// Build the queries. Each part selects the index of its key if it finds a child row.
 	var queries []dialect.Statement
 	var parts []string
 	var args []any

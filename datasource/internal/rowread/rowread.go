@@ -26,9 +26,9 @@ type Reader struct {
 // It uses the stronger lock, which conflicts with references to the rows, only if the change itself conflicts with
 // them. On a busy row, the stronger lock could wait forever behind the shared locks that foreign key checks take.
 func (r Reader) ForChange(table *schema.Table, updated []string) Reader {
-	r.exclusive = updated == nil || len(table.Cascades(updated)) > 0 || slices.ContainsFunc(table.References, func(k schema.Reference) bool {
-		return slices.ContainsFunc(k.To, func(to string) bool { return slices.Contains(updated, to) })
-	})
+	isUpdated := func(column string) bool { return slices.Contains(updated, column) }
+	refersToUpdated := func(k schema.Reference) bool { return slices.ContainsFunc(k.To, isUpdated) }
+	r.exclusive = updated == nil || len(table.Cascades(updated)) > 0 || slices.ContainsFunc(table.References, refersToUpdated)
 	return r
 }
 
@@ -76,8 +76,11 @@ func (l Lookup) Decode(answers [][][]any) (image.Image, error) {
 		values = slices.Concat(answers...)
 	}
 	rows, err := l.reader.Decode(l.table, l.columns, values, 0)
-	if err == nil && l.repeats {
-		_, rows, err = image.Split(l.table, rows, image.Image{})
+	if err != nil {
+		return rows, err
+	}
+	if l.repeats {
+		_, rows, err = image.Split(l.table, rows, image.Image{}) // Split removes duplicate rows.
 	}
 	return rows, err
 }
@@ -115,7 +118,8 @@ const maxLookups = 100
 // eachKey builds a UNION with one SELECT for each key. Given a list of keys in a single SELECT, the optimizer may scan
 // a small table, another index or a prefix of the key. That would lock gaps and wait for other transactions' rows.
 func (r Reader) eachKey(table *schema.Table, keys [][]any) Lookup {
-	d, columns := r.Dialect, image.Columns(table)
+	d := r.Dialect
+	columns := image.Columns(table)
 	head := "SELECT " + d.SelectList("", columns) + " FROM " + table.Quoted(d.ID()) + " WHERE "
 	parts := make([]string, len(keys))
 	var args []any
@@ -124,7 +128,8 @@ func (r Reader) eachKey(table *schema.Table, keys [][]any) Lookup {
 		parts[i] = head + where + d.NoLimit() + d.ForUpdate(dialect.LockRow, "")
 		args = append(args, more...)
 	}
-	return Lookup{[]dialect.Statement{{SQL: d.UnionAll(parts), Args: args}}, r, table, columns, true}
+	union := dialect.Statement{SQL: d.UnionAll(parts), Args: args}
+	return Lookup{Queries: []dialect.Statement{union}, reader: r, table: table, columns: columns, repeats: true}
 }
 
 // Current reads and locks the rows that have the primary keys of the given rows. Rows that no longer exist are missing

@@ -16,9 +16,10 @@ import (
 var ErrUnavailable = errors.New("no second connection to the database is available")
 
 const (
-	// sessionWait is how long Try normally waits for a connection. It waits up to connectWait while connections are
-	// being opened.
-	sessionWait, connectWait = 250 * time.Millisecond, 2 * time.Second
+	// sessionWait is how long Try normally waits for a connection.
+	sessionWait = 250 * time.Millisecond
+	// connectWait is how long Try waits at most while connections are being opened.
+	connectWait = 2 * time.Second
 	// suspension is how long Try fails immediately after such a timeout. It is much longer than sessionWait, so that
 	// callers spend only a small share of their time waiting.
 	suspension = 20 * sessionWait
@@ -44,7 +45,8 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	go func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonedWait)
 		defer cancel()
-		defer p.afterClose(cancel)()
+		stopWatching := p.afterClose(cancel)
+		defer stopWatching()
 		ended <- p.InTransaction(ctx, func(s dialect.Session) error {
 			ready <- s
 			return <-outcome
@@ -55,7 +57,8 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	if deadline, ok := ctx.Deadline(); ok { // the caller needs time for its own work
 		limit = min(limit, max(time.Until(deadline)/2, sessionWait/10))
 	}
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		select {
 		case s := <-ready:
 			p.wasted.Store(0)
@@ -75,7 +78,11 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 			return ctx.Err()
 		case <-time.After(min(sessionWait, limit-time.Since(began))):
 		}
-		if waited := time.Since(began); len(ready) == 0 && (!p.Connecting() || waited >= limit) {
+		waited := time.Since(began)
+		if len(ready) > 0 {
+			continue // The session has just arrived.
+		}
+		if !p.Connecting() || waited >= limit {
 			p.noteWait(waited)
 			return ErrUnavailable
 		}
@@ -118,13 +125,17 @@ func (p *Pool) suspend() {
 // connection limit, YieldTo suspends this pool to free its connections, and retries for up to a second.
 func (p *Pool) YieldTo(ctx context.Context, c driver.Connector) (driver.Conn, error) {
 	conn, err := c.Connect(ctx)
-	if !sqlerr.TooManyConnections(err) || p.Stats().OpenConnections == 0 && !p.Suspended() {
+	if !sqlerr.TooManyConnections(err) {
 		return conn, err
+	}
+	if p.Stats().OpenConnections == 0 && !p.Suspended() {
+		return conn, err // This pool has no connections to free.
 	}
 	p.suspend()
 	// The server keeps counting a closed connection for a moment, so retry. The Poller's error is dropped, so that the
 	// caller gets the driver's own error.
-	_ = Poller{Wait: time.Second, Interval: 10 * time.Millisecond, Retry: sqlerr.TooManyConnections}.Do(ctx, func(time.Duration) error {
+	poller := Poller{Wait: time.Second, Interval: 10 * time.Millisecond, Retry: sqlerr.TooManyConnections}
+	_ = poller.Do(ctx, func(time.Duration) error {
 		conn, err = c.Connect(ctx)
 		return err
 	})

@@ -12,8 +12,10 @@ import (
 type Poller struct {
 	// For describes the awaited thing in error messages.
 	For string
-	// Wait is the overall timeout. Interval is the first delay between attempts, which grows to ten times that value.
-	Wait, Interval time.Duration
+	// Wait is the overall timeout.
+	Wait time.Duration
+	// Interval is the first delay between attempts. The delay grows to ten times that value.
+	Interval time.Duration
 	// Retry reports whether to try again after an error.
 	Retry func(error) bool
 }

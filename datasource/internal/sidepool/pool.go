@@ -26,9 +26,10 @@ const cleanupWait = 5 * time.Second
 type Options struct {
 	// Synced makes reads wait until the node has applied the commits of the other nodes of a database cluster.
 	Synced bool
-	// BusyWait is the maximum wait for a lock on the whole database, as in SQLite. Poll is the first delay between
-	// attempts to get that lock.
-	BusyWait, Poll time.Duration
+	// BusyWait is the maximum wait for a lock on the whole database, as in SQLite.
+	BusyWait time.Duration
+	// Poll is the first delay between attempts to get that lock.
+	Poll time.Duration
 	// Displaces, if set, is a pool of lower priority. It gives up its connections when the server refuses a connection
 	// for this pool because of its connection limit.
 	Displaces *Pool
@@ -104,22 +105,30 @@ func (c connector) Connect(ctx context.Context) (conn driver.Conn, err error) {
 	} else {
 		conn, err = c.Connector.Connect(ctx)
 	}
-	if err != nil || c.setup() == "" {
+	if err != nil {
 		return conn, err
 	}
-	_, err = wrap.ExecText(ctx, conn, c.setup(), nil)
-	if errors.Is(err, driver.ErrSkip) {
-		var stmt driver.Stmt
-		stmt, err = wrap.Prepare(ctx, conn, c.setup())
-		if err == nil {
-			_, err = wrap.ExecStmt(ctx, stmt, nil)
-			err = wrap.Also(err, stmt.Close())
-		}
+	if c.setup() == "" {
+		return conn, nil
 	}
-	if err != nil {
+	if err := c.runSetup(ctx, conn); err != nil {
 		return nil, errors.Join(fmt.Errorf("prepare a connection for phase two: %w", err), conn.Close())
 	}
 	return conn, nil
+}
+
+// runSetup runs the setup SQL on a new connection. It prepares the SQL if the driver cannot run it directly.
+func (c connector) runSetup(ctx context.Context, conn driver.Conn) error {
+	_, err := wrap.ExecText(ctx, conn, c.setup(), nil)
+	if !errors.Is(err, driver.ErrSkip) {
+		return err
+	}
+	stmt, err := wrap.Prepare(ctx, conn, c.setup())
+	if err != nil {
+		return err
+	}
+	_, err = wrap.ExecStmt(ctx, stmt, nil)
+	return wrap.Also(err, stmt.Close())
 }
 
 // Do runs work on one connection of the pool. If work fails because the server is read-only, Do discards the
@@ -148,14 +157,15 @@ func (p *Pool) InTransaction(ctx context.Context, work func(dialect.Session) err
 		if s.committed {
 			return err
 		}
-		if err == nil {
-			err = p.ExecWhenFree(ctx, s, "COMMIT")
-			if err == nil {
-				return nil
-			}
+		if err != nil {
+			s.Rollback(ctx)
+			return err
 		}
-		s.Rollback(ctx)
-		return err
+		if err := p.ExecWhenFree(ctx, s, "COMMIT"); err != nil {
+			s.Rollback(ctx)
+			return err
+		}
+		return nil
 	})
 }
 
@@ -171,8 +181,11 @@ func (p *Pool) ExecWhenFree(ctx context.Context, s dialect.Session, statement st
 // RetryBusy runs work, and retries it for up to Options.BusyWait while another connection has locked the whole
 // database.
 func (p *Pool) RetryBusy(ctx context.Context, work func() error) error {
-	return Poller{
-		For: "the " + p.dialect.ID().String() + " file, which another connection writes", Wait: p.options.BusyWait, Interval: p.options.Poll,
-		Retry: func(err error) bool { return p.dialect.Classify(err).Is(dialect.Busy) },
-	}.Do(ctx, func(time.Duration) error { return work() })
+	poller := Poller{
+		For:      "the " + p.dialect.ID().String() + " file, which another connection writes",
+		Wait:     p.options.BusyWait,
+		Interval: p.options.Poll,
+		Retry:    func(err error) bool { return p.dialect.Classify(err).Is(dialect.Busy) },
+	}
+	return poller.Do(ctx, func(time.Duration) error { return work() })
 }

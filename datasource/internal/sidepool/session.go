@@ -36,11 +36,13 @@ type inliner interface {
 // and args unchanged.
 func (s *Session) inlined(query string, args []any) (string, []any) {
 	_ = s.conn.Raw(func(conn any) error { // the statement fails too if the connection is gone
-		if c, ok := conn.(inliner); ok && len(args) > 0 && len(query) <= longStatement {
-			if text, ok := c.Inline(query, args); ok && len(text) <= longStatement {
-				query = text
-				args = nil
-			}
+		c, ok := conn.(inliner)
+		if !ok || len(args) == 0 || len(query) > longStatement {
+			return nil
+		}
+		if text, ok := c.Inline(query, args); ok && len(text) <= longStatement {
+			query = text
+			args = nil
 		}
 		return nil
 	})
@@ -62,12 +64,15 @@ func (s *Session) prepared(ctx context.Context, query string, args []any) (_ *sq
 }
 
 func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	var rows *sql.Rows
 	query, args = s.inlined(query, args)
 	stmt, err := s.prepared(ctx, query, args)
+	if err != nil {
+		return nil, err
+	}
+	var rows *sql.Rows
 	if stmt != nil {
 		rows, err = stmt.QueryContext(ctx, args...)
-	} else if err == nil {
+	} else {
 		rows, err = s.conn.QueryContext(ctx, query, args...)
 	}
 	if err != nil {
@@ -77,12 +82,15 @@ func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any
 }
 
 func (s *Session) Exec(ctx context.Context, query string, args ...any) (int64, error) {
-	var result sql.Result
 	query, args = s.inlined(query, args)
 	stmt, err := s.prepared(ctx, query, args)
+	if err != nil {
+		return 0, err
+	}
+	var result sql.Result
 	if stmt != nil {
 		result, err = stmt.ExecContext(ctx, args...)
-	} else if err == nil {
+	} else {
 		result, err = s.conn.ExecContext(ctx, query, args...)
 	}
 	if err != nil {

@@ -34,12 +34,15 @@ func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 		l.findAbsent(ctx, s, batch)
 		return l.pool.RetryBusy(ctx, func() error {
 			found, err := l.deleteRecords(ctx, s, keysOf(batch))
-			if err == nil && !found {
+			if err != nil {
+				return err
+			}
+			if !found {
 				for _, d := range batch {
 					d.absent = true
 				}
 			}
-			return err
+			return nil
 		})
 	})
 }
@@ -54,12 +57,21 @@ func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) 
 		where += " AND context NOT LIKE '%subId=%'"
 	}
 	n, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where, args...)
-	if err != nil || !splits || n == int64(len(keys)) {
-		return n > 0, err
+	found = n > 0
+	if err != nil {
+		return found, err
 	}
+	if !splits || n == int64(len(keys)) {
+		return found, nil
+	}
+
+	// The other records are either missing or split.
 	rows, err := l.lockRows(ctx, s, "xid, context", keys)
-	if err != nil || len(rows) == 0 {
-		return n > 0, err
+	if err != nil {
+		return found, err
+	}
+	if len(rows) == 0 {
+		return found, nil
 	}
 	for _, row := range rows {
 		format, err := undo.ParseContext(dialect.Text(row[1]))

@@ -92,7 +92,8 @@ func (d *deleter) remove(ctx context.Context, w *deletion) error {
 func (d *deleter) close() {
 	d.once.Do(func() { close(d.closed) })
 	defer d.cancel()
-	defer time.AfterFunc(closeGrace, d.cancel).Stop()
+	graceTimer := time.AfterFunc(closeGrace, d.cancel)
+	defer graceTimer.Stop()
 	d.done.Wait()
 }
 
@@ -115,9 +116,11 @@ func (d *deleter) run(ctx context.Context) {
 // gather returns the next batch, or nil after close. It waits for one record, and then briefly for more. The delay also
 // keeps the DELETE from competing with the next writer of a hot row, who starts at the same moment.
 func (d *deleter) gather() (batch []*deletion) {
-	var linger <-chan time.Time
-	var first, last time.Time
-	for want := 1; len(batch) < want || len(batch) < maxBatch && len(d.queue) > 0; {
+	var linger <-chan time.Time // fires when lingering ends; it is nil unless the deleter lingers
+	var first, last time.Time   // the arrival times of the first and the latest record
+	want := 1                   // the number of records to wait for
+	// Wait for the wanted number of records. Beyond that, take only records that are already queued.
+	for len(batch) < want || (len(batch) < maxBatch && len(d.queue) > 0) {
 		select {
 		case <-d.closed:
 			return nil
@@ -132,7 +135,9 @@ func (d *deleter) gather() (batch []*deletion) {
 			batch = append(batch, w)
 			last = time.Now()
 			if len(batch) == 1 && last.After(d.lingerFrom) {
-				first, want, linger = last, lingerBatch, time.After(maxLinger)
+				first = last
+				want = lingerBatch
+				linger = time.After(maxLinger)
 			}
 		}
 	}

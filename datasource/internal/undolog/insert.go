@@ -26,7 +26,8 @@ func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record)
 	if err != nil {
 		return last, err
 	}
-	key, format := Key{XID: record.XID, BranchID: record.BranchID}, record.Context()
+	key := Key{XID: record.XID, BranchID: record.BranchID}
+	format := record.Context()
 	if l.compressor != compress.None && len(content) > l.options.Threshold {
 		compressed, err := l.compressors.Append(nil, l.compressor, content)
 		if err != nil {
@@ -67,19 +68,26 @@ func (l *Log) insertParts(ctx context.Context, s dialect.Session, key Key, forma
 			return format, fmt.Errorf("%w: it needs %d rows of %d bytes; raise max_allowed_packet, "+
 				"or change fewer rows in one local transaction", undo.ErrUnwritable, len(parts)+1, l.table.MaxContent())
 		}
-		var err error
-		tried := 0
-		for ; err == nil && tried < len(parts); tried++ {
-			err = l.insertRow(ctx, s, format.Parts[tried], key.XID, undo.PartContext(key.BranchID), parts[tried], statusNormal)
-		}
+		inserted, err := l.insertPartRows(ctx, s, key, format.Parts, parts)
 		if !l.dialect.Classify(err).Is(dialect.Duplicate) {
 			return format, err
 		}
-		if tried > 1 {
-			break
+		if inserted > 0 {
+			break // Other IDs can be tried only as long as no part has been inserted.
 		}
 	}
 	return format, errors.New("the ids of its parts are taken by other branches of the transaction; try again")
+}
+
+// insertPartRows inserts one row for each part, with the ID at the same index in ids. It stops at the first
+// error, and returns the number of rows that it has inserted.
+func (l *Log) insertPartRows(ctx context.Context, s dialect.Session, key Key, ids []int64, parts [][]byte) (inserted int, err error) {
+	for i, part := range parts {
+		if err := l.insertRow(ctx, s, ids[i], key.XID, undo.PartContext(key.BranchID), part, statusNormal); err != nil {
+			return i, err
+		}
+	}
+	return len(parts), nil
 }
 
 // fenceTimeout is the timeout of Fence, for which the application waits.
@@ -100,8 +108,9 @@ func (l *Log) insertTombstone(ctx context.Context, s dialect.Session, key Key) e
 // insertRow inserts one row into undo_log. values are in the order of dialect.UndoColumns.
 func (l *Log) insertRow(ctx context.Context, s dialect.Session, values ...any) error {
 	st, err := l.table.Insert(ctx, s, values)
-	if err == nil {
-		_, err = s.Exec(ctx, st.SQL, st.Args...)
+	if err != nil {
+		return err
 	}
+	_, err = s.Exec(ctx, st.SQL, st.Args...)
 	return err
 }

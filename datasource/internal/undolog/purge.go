@@ -50,16 +50,19 @@ func (l *Log) Purge(ctx context.Context, age time.Duration) error {
 // deleteOlder deletes the rows that match an SQL condition and are older than age, maxBatch rows at a time.
 func (l *Log) deleteOlder(ctx context.Context, s dialect.Session, condition string, age time.Duration) error {
 	statement := l.table.Purge(condition+" AND "+l.table.OlderThan(), maxBatch)
-	for n := int64(maxBatch); n == maxBatch; {
+	for {
+		var deleted int64
 		err := l.pool.RetryBusy(ctx, func() (err error) {
-			n, err = s.Exec(ctx, statement, int64(age/time.Second))
+			deleted, err = s.Exec(ctx, statement, int64(age/time.Second))
 			return err
 		})
 		if err != nil {
 			return fmt.Errorf("delete undo records older than %v: %w", age, err)
 		}
+		if deleted != maxBatch {
+			return nil
+		}
 	}
-	return nil
 }
 
 // warnOfOlder logs the transactions that have records older than age, if there are any.
@@ -68,9 +71,13 @@ func (l *Log) warnOfOlder(ctx context.Context, s dialect.Session, age time.Durat
 	var count, named [][]any
 	err := l.pool.RetryBusy(ctx, func() (err error) {
 		named, err = s.Query(ctx, fmt.Sprintf("SELECT DISTINCT xid%s LIMIT %d", from, maxNamed), int64(age/time.Second))
-		if err == nil && len(named) > 0 {
-			count, err = s.Query(ctx, "SELECT COUNT(DISTINCT xid)"+from, int64(age/time.Second))
+		if err != nil {
+			return err
 		}
+		if len(named) == 0 {
+			return nil
+		}
+		count, err = s.Query(ctx, "SELECT COUNT(DISTINCT xid)"+from, int64(age/time.Second))
 		return err
 	})
 	if err != nil {
@@ -83,6 +90,7 @@ func (l *Log) warnOfOlder(ctx context.Context, s dialect.Session, age time.Durat
 	for i, row := range named {
 		xids[i] = dialect.Text(row[0])
 	}
-	l.options.Warnings.WarnContext(ctx, message, append(attributes, "transactions", dialect.Text(count[0][0]), "xids", strings.Join(xids, " "))...)
+	attributes = append(attributes, "transactions", dialect.Text(count[0][0]), "xids", strings.Join(xids, " "))
+	l.options.Warnings.WarnContext(ctx, message, attributes...)
 	return nil
 }

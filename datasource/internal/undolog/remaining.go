@@ -30,14 +30,19 @@ func (l *Log) Others(ctx context.Context, s dialect.Session, xid string) (record
 func (l *Log) readAll(ctx context.Context, s dialect.Session, comparison, xid string, limit int) (records []*Stored, complete bool, err error) {
 	rows, err := s.Query(ctx, fmt.Sprintf("SELECT context, rollback_info FROM %s WHERE xid %s %s AND log_status = %d LIMIT %d",
 		l.table.Name(), comparison, l.dialect.ID().Placeholder(1), statusNormal, limit+1), xid)
-	if err != nil || len(rows) > limit {
+	if err != nil {
 		return nil, false, err
 	}
+	if len(rows) > limit {
+		return nil, false, nil
+	}
 	for _, row := range rows {
-		if format, err := undo.ParseContext(dialect.Text(row[0])); err == nil && format.Readable() == nil {
-			if record, err := l.decode(format, []byte(dialect.Text(row[1]))); err == nil {
-				records = append(records, record)
-			}
+		format, err := undo.ParseContext(dialect.Text(row[0]))
+		if err != nil || format.Readable() != nil {
+			continue // An unreadable record only makes the result incomplete.
+		}
+		if record, err := l.decode(format, []byte(dialect.Text(row[1]))); err == nil {
+			records = append(records, record)
 		}
 	}
 	return records, len(records) == len(rows), nil

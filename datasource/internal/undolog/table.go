@@ -46,8 +46,9 @@ func Create(ctx context.Context, db *sql.DB, d schema.Dialect) error {
 		return err
 	}
 	failed := ddl.Run(ctx, db, script)
-	if err := ddl.Ask(ctx, db, probeColumns); err != nil && ddl.Ask(ctx, db, probeTable) == nil {
-		return unusable(err, addColumns)
+	columnsErr := ddl.Ask(ctx, db, probeColumns)
+	if columnsErr != nil && ddl.Ask(ctx, db, probeTable) == nil { // the table exists, but lacks columns
+		return unusable(columnsErr, addColumns)
 	}
 	if failed != nil {
 		return fmt.Errorf("create the undo table: %w", failed)

@@ -1,7 +1,6 @@
 package undolog
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,27 +47,41 @@ func (l *Log) Take(ctx context.Context, s dialect.Session, key Key) (*Stored, er
 	where, args := l.table.Where(keys)
 	remove := dialect.Statement{SQL: "DELETE FROM " + l.table.Name() + " WHERE " + where, Args: args}
 	n, err := dialect.ExecExpecting(ctx, s, remove, int64(len(keys)))
-	if err == nil && n < int64(len(keys)) { // If the record remained, a repeated request would undo it again.
-		err = errors.New("the undo record cannot be deleted: remove the policies, rules and triggers of undo_log")
+	if err != nil {
+		return stored, err
 	}
-	return stored, err
+	if n < int64(len(keys)) { // If the record remained, a repeated request would undo it again.
+		return stored, errors.New("the undo record cannot be deleted: remove the policies, rules and triggers of undo_log")
+	}
+	return stored, nil
 }
 
 // Read locks and reads an undo record, and also returns the keys of the rows that store it. For a tombstone, it returns
 // the key and a nil record. If there is no row, both results are nil.
 func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []Key, error) {
 	rows, err := l.lockRows(ctx, s, "context, rollback_info, log_status", []Key{key})
-	if err != nil || len(rows) == 0 {
-		return nil, nil, err
-	}
-	if status, err := dialect.Int(rows[0][2]); err != nil || status != statusNormal {
-		return nil, []Key{key}, err
-	}
-	format, err := undo.ParseContext(dialect.Text(rows[0][0]))
-	err = cmp.Or(err, format.Readable())
 	if err != nil {
 		return nil, nil, err
 	}
+	if len(rows) == 0 {
+		return nil, nil, nil
+	}
+	status, err := dialect.Int(rows[0][2])
+	if err != nil {
+		return nil, []Key{key}, err
+	}
+	if status != statusNormal {
+		return nil, []Key{key}, nil
+	}
+	format, err := undo.ParseContext(dialect.Text(rows[0][0]))
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := format.Readable(); err != nil {
+		return nil, nil, err
+	}
+
+	// Join the parts of a split record.
 	content := []byte(dialect.Text(rows[0][1]))
 	parts := partKeys(key.XID, format)
 	for _, part := range parts {
@@ -105,11 +118,17 @@ func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
 		}
 	}
 	record, err := l.codec.Decode(content)
-	utc := record
-	if err == nil && l.restoration.Retype != nil && cmp.Or(l.codec.Zone, time.UTC) != time.UTC {
-		utc, err = undo.Codec{Dialect: l.codec.Dialect}.Decode(content)
+	stored := &Stored{Record: record, UTC: record.Entries, Java: format.Java}
+	if err != nil {
+		return stored, err
 	}
-	return &Stored{Record: record, UTC: utc.Entries, Java: format.Java}, err
+	zoneIsUTC := l.codec.Zone == nil || l.codec.Zone == time.UTC
+	if l.restoration.Retype == nil || zoneIsUTC {
+		return stored, nil
+	}
+	utc, err := undo.Codec{Dialect: l.codec.Dialect}.Decode(content)
+	stored.UTC = utc.Entries
+	return stored, err
 }
 
 // lockRows locks the rows with the given keys, and returns the given columns. The lock also keeps proxies from sending

@@ -85,7 +85,8 @@ func Open(ctx context.Context, pool *sidepool.Pool, d dialect.Dialect, options O
 	if err != nil {
 		return nil, err
 	}
-	l.restoration, l.deleter = d.Restoration(), newDeleter(l.deleteCommitted)
+	l.restoration = d.Restoration()
+	l.deleter = newDeleter(l.deleteCommitted)
 	return l, nil
 }
 
@@ -114,8 +115,11 @@ func (l *Log) CheckPrivileges(ctx context.Context, q meta.Queryer) error {
 
 // CheckRestorable returns an error if a before image has a row that a rollback could not send to the database.
 func (l *Log) CheckRestorable(table *schema.Table, before image.Image) error {
-	for i := 0; l.restoration.CheckRow != nil && i < len(before.Rows); i++ {
-		if err := l.restoration.CheckRow(table, before.Rows[i]); err != nil {
+	if l.restoration.CheckRow == nil {
+		return nil
+	}
+	for _, row := range before.Rows {
+		if err := l.restoration.CheckRow(table, row); err != nil {
 			return err
 		}
 	}

@@ -35,7 +35,10 @@ func repeatable(where ast.ExprNode, changes bool) (bool, error) {
 	if v.refused != nil {
 		return false, v.refused
 	}
-	return v.again && !(changes && v.stored), nil
+	if changes && v.stored {
+		return false, nil
+	}
+	return v.again, nil
 }
 
 // whereVisitor searches an expression for constructs whose result may differ when it is evaluated again.
@@ -56,8 +59,8 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 		// between.
 		v.again = false
 	case *ast.VariableExpr:
-		v.assigns = v.assigns || e.Value != nil
 		if e.Value != nil {
+			v.assigns = true
 			v.refused = sqlparse.Refuse("an assignment to a user variable in WHERE", sqlparse.RemedyArgument)
 		}
 	case *ast.FuncCallExpr:
@@ -65,13 +68,18 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 		if name == "row_count" || name == "found_rows" {
 			v.refused = sqlparse.Refuse("a WHERE with "+strings.ToUpper(name)+"(), which would refer to AT's query for the row images", sqlparse.RemedyArgument)
 		}
-		v.stored = v.stored || !sqlparse.IsFrequent(name) && !strings.Contains(mysqlSteady, " "+name+" ")
+		if !sqlparse.IsFrequent(name) && !strings.Contains(mysqlSteady, " "+name+" ") {
+			v.stored = true
+		}
+		// A function that is qualified with a schema is a stored function, and may return anything.
 		random := e.Schema.L != "" || strings.Contains(mysqlRandom, " "+name+" ")
 		if random {
 			v.random = strings.ToUpper(name) + "()"
 		}
-		if random || name == "unix_timestamp" && len(e.Args) == 0 || strings.Contains(mysqlClock, " "+name+" ") {
-			v.again, v.varies = false, true
+		readsClock := name == "unix_timestamp" && len(e.Args) == 0 || strings.Contains(mysqlClock, " "+name+" ")
+		if random || readsClock {
+			v.again = false
+			v.varies = true
 		}
 	}
 	return n, v.refused != nil

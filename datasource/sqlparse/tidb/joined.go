@@ -66,8 +66,11 @@ func (v *tableVisitor) Enter(n ast.Node) (ast.Node, bool) {
 		return n, true
 	case *ast.TableSource:
 		table, named := n.Source.(*ast.TableName)
-		if !named || table.Schema.L == "" && slices.Contains(v.made, table.Name.L) {
-			return n, true
+		if !named {
+			return n, true // a derived table
+		}
+		if table.Schema.L == "" && slices.Contains(v.made, table.Name.L) {
+			return n, true // a query of the WITH clause
 		}
 		if len(table.PartitionNames) > 0 || table.TableSample != nil || table.AsOf != nil {
 			v.refused = refusedSample()
@@ -83,7 +86,8 @@ func (v *tableVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, v.refused 
 // named returns the joined table that a qualifier refers to, or nil if there is none.
 func named(st *sqlparse.Statement, schemaName, qualifier string) *sqlparse.Statement {
 	for _, table := range st.Joined.Tables {
-		if strings.EqualFold(table.Qualifier(), qualifier) && (schemaName == "" || table.Schema == "" || strings.EqualFold(table.Schema, schemaName)) {
+		schemaMatches := schemaName == "" || table.Schema == "" || strings.EqualFold(table.Schema, schemaName)
+		if schemaMatches && strings.EqualFold(table.Qualifier(), qualifier) {
 			return table
 		}
 	}

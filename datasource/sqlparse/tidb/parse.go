@@ -85,7 +85,8 @@ const namesSomewhere = " ARRAY CUME_DIST DATABASE DENSE_RANK FIRST_VALUE GENERAT
 func parseText(sql string, mode sqlparse.Mode) (node ast.StmtNode, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			node, err = nil, fmt.Errorf("%w: the parser failed on it: %v", sqlparse.ErrSyntax, r)
+			node = nil
+			err = fmt.Errorf("%w: the parser failed on it: %v", sqlparse.ErrSyntax, r)
 		}
 	}()
 	p := parser.New()
@@ -213,8 +214,7 @@ func negated(v sqlparse.Value) sqlparse.Value {
 func mysqlUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.UpdateStmt) error {
 	st.Kind = sqlparse.Update
 	st.Ignores = n.IgnoreErr
-	switch {
-	case joins(n.TableRefs, n.With):
+	if joins(n.TableRefs, n.With) {
 		return mysqlJoinedUpdate(src, st, n)
 	}
 	if err := mysqlTable(st, n.TableRefs); err != nil {
@@ -247,7 +247,8 @@ func mysqlSet(src *sqlparse.Source, st *sqlparse.Statement, list []*ast.Assignme
 				value.Kind = sqlparse.ValueSame
 			}
 		}
-		st.Set, st.SetTo = append(st.Set, assignment.Column.Name.O), append(st.SetTo, value)
+		st.Set = append(st.Set, assignment.Column.Name.O)
+		st.SetTo = append(st.SetTo, value)
 	}
 	return nil
 }
@@ -260,8 +261,7 @@ func ownTable(st *sqlparse.Statement, qualifier string) bool {
 func mysqlDelete(src *sqlparse.Source, st *sqlparse.Statement, n *ast.DeleteStmt) error {
 	st.Kind = sqlparse.Delete
 	st.Ignores = n.IgnoreErr
-	switch {
-	case n.IsMultiTable, joins(n.TableRefs, n.With):
+	if n.IsMultiTable || joins(n.TableRefs, n.With) {
 		return mysqlJoinedDelete(src, st, n)
 	}
 	if err := mysqlTable(st, n.TableRefs); err != nil {
@@ -351,11 +351,11 @@ func refusedSample() *sqlparse.Unsupported {
 // of sqlparse agree on which clauses are present.
 func mysqlRows(src *sqlparse.Source, st *sqlparse.Statement, where ast.ExprNode, order *ast.OrderByClause, limit *ast.Limit) error {
 	switch {
-	case src.Has(sqlparse.Where) == (where == nil):
+	case src.Has(sqlparse.Where) != (where != nil):
 		return disagree("WHERE")
-	case src.Has(sqlparse.OrderBy) == (order == nil):
+	case src.Has(sqlparse.OrderBy) != (order != nil):
 		return disagree("ORDER BY")
-	case src.Has(sqlparse.Limit) == (limit == nil):
+	case src.Has(sqlparse.Limit) != (limit != nil):
 		return disagree("LIMIT")
 	}
 	again, err := repeatable(where, st.Kind != sqlparse.SelectForUpdate)

@@ -21,7 +21,8 @@ func selected(src *sqlparse.Source, st *sqlparse.Statement, query ast.ResultSetN
 		return sqlparse.Refuse("INSERT … SELECT with RETURNING that changes, replaces or skips rows", "leave RETURNING out")
 	}
 	if !plain {
-		st.Selected.Choice, st.Selected.Once = "a UNION", once(query)
+		st.Selected.Choice = "a UNION"
+		st.Selected.Once = once(query)
 		return nil
 	}
 	if n.Limit != nil {

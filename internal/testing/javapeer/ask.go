@@ -70,12 +70,13 @@ func (p *Peer) RepeatWhile(c Command, last Answer, preliminary func(Answer) bool
 // request, as Seata's own transaction template does.
 func (p *Peer) ask(c Command) Answer {
 	p.t.Helper()
+	const maxAttempts = 3
 	for attempt := 1; ; attempt++ {
 		logged := p.log.len()
 		p.Write(c)
 		a := p.Read()
 		lost := strings.Contains(a.Error, "RPC timeout") && strings.Contains(p.log.String()[logged:], closedAsIdle)
-		if !lost || !slices.Contains(repeatable, c["op"]) || attempt == 3 {
+		if !lost || !slices.Contains(repeatable, c["op"]) || attempt == maxAttempts {
 			return a
 		}
 		p.t.Logf("%v: the Java client has closed its connection as idle, and asks again", c)

@@ -35,9 +35,13 @@ func Compile(where, source string, options ...string) (classpath string, err err
 	}
 	sources := map[string][]byte{}
 	err = filepath.WalkDir(source, func(path string, _ fs.DirEntry, err error) error {
-		if err == nil && filepath.Ext(path) == ".java" {
-			sources[filepath.Base(path)], err = os.ReadFile(path)
+		if err != nil {
+			return err
 		}
+		if filepath.Ext(path) != ".java" {
+			return nil
+		}
+		sources[filepath.Base(path)], err = os.ReadFile(path)
 		return err
 	})
 	if err != nil {
@@ -89,16 +93,18 @@ type Program struct {
 func Launch(t testing.TB, program Program) *Peer {
 	t.Helper()
 	p := &Peer{t: t}
-	p.cmd = testenv.Java(program.Classpath, slices.Concat(
-		[]string{"--add-opens=java.base/java.lang=ALL-UNNAMED", // for Seata 1.4
-			// On a busy machine, the first request of a starting JVM may time out. With this option, the client
-			// reconnects for the next request instead of failing.
-			"-Dtransport.enableTmClientChannelCheckFailFast=false",
-			// Seata allows 5 seconds for its first read of a configuration file, and cannot start without this setting.
-			// Passing it here avoids that time limit.
-			"-Dconfig.type=file",
-			"-Dorg.slf4j.simpleLogger.defaultLogLevel=info"},
-		program.Options, []string{program.Main}, program.Args)...)
+	jvmOptions := []string{
+		"--add-opens=java.base/java.lang=ALL-UNNAMED", // for Seata 1.4
+		// On a busy machine, the first request of a starting JVM may time out. With this option, the client reconnects
+		// for the next request instead of failing.
+		"-Dtransport.enableTmClientChannelCheckFailFast=false",
+		// Seata allows 5 seconds for its first read of a configuration file, and cannot start without this setting.
+		// Passing it here avoids that time limit.
+		"-Dconfig.type=file",
+		"-Dorg.slf4j.simpleLogger.defaultLogLevel=info",
+	}
+	args := slices.Concat(jvmOptions, program.Options, []string{program.Main}, program.Args)
+	p.cmd = testenv.Java(program.Classpath, args...)
 	p.cmd.Stderr = &p.log
 	var err error
 	p.stdin, err = p.cmd.StdinPipe()

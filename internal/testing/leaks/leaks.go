@@ -28,7 +28,8 @@ func Run(m *testing.M, allowed ...goleak.Option) (code int) {
 		return code
 	}
 	err := goleak.Find(allowed...)
-	for end := time.Now().Add(patience); err != nil && time.Now().Before(end); {
+	deadline := time.Now().Add(patience)
+	for err != nil && time.Now().Before(deadline) {
 		err = goleak.Find(allowed...)
 	}
 	if err != nil {

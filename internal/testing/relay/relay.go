@@ -233,7 +233,10 @@ func (t *Trap) pass(whole []byte, to io.Writer) bool {
 // message triggers a trap, matchTrap removes that trap and returns it.
 func (r *Relay) spring(whole []byte) *Trap {
 	f, err := frame.Decode(whole)
-	if err != nil || len(f.Body) == 0 {
+	if err != nil {
+		return nil
+	}
+	if len(f.Body) == 0 {
 		return nil
 	}
 	m, err := native.Decode(f.Body)

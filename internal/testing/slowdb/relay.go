@@ -50,7 +50,8 @@ func Start(t testing.TB, driver, dsn string) (r *Relay, relayedDSN string) {
 		cfg, err := mysql.ParseDSN(dsn)
 		require.NoError(t, err)
 		r = startRelay(t, cfg.Net, cfg.Addr)
-		cfg.Net, cfg.Addr = "tcp", r.address()
+		cfg.Net = "tcp"
+		cfg.Addr = r.address()
 		return r, cfg.FormatDSN()
 	}
 	cfg, err := pgconn.ParseConfig(dsn)

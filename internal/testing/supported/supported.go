@@ -54,7 +54,11 @@ func Releases(root string) (commits []string, err error) {
 // Extract writes the files of a commit of the repository at root into the directory tree.
 func Extract(ctx context.Context, root, commit, tree string) error {
 	archive := filepath.Join(tree, "tree.tar")
-	for _, command := range [][]string{{"git", "-C", root, "archive", "--output", archive, commit}, {"tar", "-C", tree, "-xf", archive}} {
+	commands := [][]string{
+		{"git", "-C", root, "archive", "--output", archive, commit},
+		{"tar", "-C", tree, "-xf", archive},
+	}
+	for _, command := range commands {
 		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
 			return fmt.Errorf("extract %s (a shallow clone needs git fetch --unshallow): %w\n%s", commit, err, out)
 		}

@@ -43,7 +43,8 @@ func (a *Authority) Source(name string) *certs.Source {
 	a.t.Helper()
 	files := certs.Files{CA: a.Path("ca.crt")}
 	if name != "" {
-		files.Cert, files.Key = a.Path(name+".crt"), a.Path(name+".key")
+		files.Cert = a.Path(name + ".crt")
+		files.Key = a.Path(name + ".key")
 	}
 	source, err := certs.Open(files, slog.New(slog.DiscardHandler))
 	if err != nil {

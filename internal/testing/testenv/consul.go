@@ -39,9 +39,10 @@ func Consul(t testing.TB, settings ...string) *ConsulServer {
 	}
 	s := &ConsulServer{own(t, "Consul", dir), FreeAddress(t)}
 	port := func(address string) string { return address[strings.LastIndexByte(address, ':')+1:] }
+	// Consul serves either HTTP or HTTPS at s.address. The port number -1 disables a listener.
 	http, https := port(s.address), "-1"
 	if strings.Contains(strings.Join(settings, " "), "cert_file") {
-		http, https = https, http
+		http, https = "-1", port(s.address)
 	}
 	s.command = []string{
 		filepath.Join(programs, "consul"), "agent", "-server", "-bootstrap-expect=1", "-node=test", "-data-dir=" + filepath.Join(dir, "data"), "-log-level=warn",

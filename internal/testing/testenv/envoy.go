@@ -31,14 +31,15 @@ func Envoy(t testing.TB, text, service string) (address string) {
 		t.Fatal(err)
 	}
 	address = FreeAddress(t)
-	for _, change := range [][2]string{
-		{socketAddress("0.0.0.0:8080"), socketAddress(address)}, {socketAddress("stock:8080"), socketAddress(service)},
+	for _, change := range []struct{ from, to string }{
+		{socketAddress("0.0.0.0:8080"), socketAddress(address)},
+		{socketAddress("stock:8080"), socketAddress(service)},
 		{"type: STRICT_DNS", "type: STATIC"}, // otherwise Envoy would look up the IP address in the DNS
 	} {
-		if strings.Count(text, change[0]) != 1 {
-			t.Fatalf("the configuration has not one %q:\n%s", change[0], text)
+		if strings.Count(text, change.from) != 1 {
+			t.Fatalf("the configuration has not one %q:\n%s", change.from, text)
 		}
-		text = strings.Replace(text, change[0], change[1], 1)
+		text = strings.Replace(text, change.from, change.to, 1)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "envoy.yaml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -54,7 +54,8 @@ func ReserveEtcd(t testing.TB, options ...string) *EtcdServer {
 		t.Fatal(err)
 	}
 	s := &EtcdServer{t: t, program: program, dir: t.TempDir(), options: options}
-	s.port, s.peer = freePort(t), freePort(t)
+	s.port = freePort(t)
+	s.peer = freePort(t)
 	t.Cleanup(func() {
 		s.Kill()
 		if t.Failed() {

@@ -34,7 +34,8 @@ var quickStart = []string{
 // test process.
 func Java(classpath string, arguments ...string) *exec.Cmd {
 	main := slices.IndexFunc(arguments, func(a string) bool { return !strings.HasPrefix(a, "-") })
-	cmd := exec.Command("java", slices.Concat(quickStart, sharedClasses(classpath, arguments[main]), []string{"-cp", classpath}, arguments)...)
+	archiveOptions := sharedClasses(classpath, arguments[main])
+	cmd := exec.Command("java", slices.Concat(quickStart, archiveOptions, []string{"-cp", classpath}, arguments)...)
 	cmd.SysProcAttr = diesWithParent()
 	return cmd
 }
@@ -75,9 +76,16 @@ func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (o
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	ended := make(chan struct{})
-	go func() { _ = cmd.Wait(); close(ended) }() // the log shows why it ended
-	output = func() string { text, _ := os.ReadFile(log.Name()); return string(text) }
+	go func() {
+		_ = cmd.Wait() // the log shows why it ended
+		close(ended)
+	}()
+	output = func() string {
+		text, _ := os.ReadFile(log.Name())
+		return string(text)
+	}
 	kill = func() {
 		_ = cmd.Process.Kill() // fails only if the process has already ended
 		<-ended
@@ -139,26 +147,36 @@ func sharedClasses(classpath, main string) []string {
 		return nil
 	}
 	archive := filepath.Join(cache, "qiao", fmt.Sprintf("jvm-%.8x.jsa", sha256.Sum256(content)))
-	// The JVM writes the first bytes last, so an archive is complete if they are not zero.
-	var magic [4]byte
-	file, err := os.Open(archive)
-	if err == nil {
-		_, err = io.ReadFull(file, magic[:])
-		err = errors.Join(err, file.Close())
-	}
-	if err == nil && magic != [4]byte{} {
+	if isCompleteArchive(archive) {
 		return []string{"-XX:SharedArchiveFile=" + archive}
 	}
 	if isSet("CI") { // within a single CI run, an archive costs more time than it saves
 		return nil
 	}
+
 	// Writing an archive takes seconds. A marker file lets only one of several concurrent JVMs do it.
-	turn := archive + ".turn"
-	taken, err := os.Stat(turn)
-	if err == nil && time.Since(taken.ModTime()) < turnToKeep || os.WriteFile(turn, []byte{'\n'}, 0o600) != nil {
+	marker := archive + ".turn"
+	markerInfo, err := os.Stat(marker)
+	if err == nil && time.Since(markerInfo.ModTime()) < turnToKeep {
+		return nil // another JVM has been chosen to write the archive
+	}
+	if err := os.WriteFile(marker, []byte{'\n'}, 0o600); err != nil {
 		return nil
 	}
 	return []string{keepClasses + archive}
+}
+
+// isCompleteArchive reports whether a class archive exists and has been written completely. The JVM writes the
+// first bytes last, so an archive is complete if they are not zero.
+func isCompleteArchive(archive string) bool {
+	file, err := os.Open(archive)
+	if err != nil {
+		return false
+	}
+	var magic [4]byte
+	_, err = io.ReadFull(file, magic[:])
+	err = errors.Join(err, file.Close())
+	return err == nil && magic != [4]byte{}
 }
 
 // turnToKeep is how long other JVMs wait for the chosen JVM to write the class archive. A test may kill the chosen JVM,
@@ -176,25 +194,30 @@ func CompileJava(libraries string, sources map[string][]byte, resources string) 
 func CompileJavaFor(release, libraries string, sources map[string][]byte, resources string) (jar string, err error) {
 	all := map[string][]byte{}
 	err = filepath.WalkDir(resources, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() || filepath.Ext(path) == ".java" {
+		if err != nil {
 			return err
 		}
-		name, err := filepath.Rel(resources, path)
-		if err == nil {
-			all[name], err = os.ReadFile(path)
+		if entry.IsDir() || filepath.Ext(path) == ".java" {
+			return nil
 		}
+		name, err := filepath.Rel(resources, path)
+		if err != nil {
+			return err
+		}
+		all[name], err = os.ReadFile(path)
 		return err
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the resource directory is optional
 		return "", err
 	}
-	content := []byte(release + libraries)
+
+	cacheKey := []byte(release + libraries)
 	for _, files := range []map[string][]byte{sources, all} {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
-			content = fmt.Appendf(content, "\x00%s\x00%s", name, files[name])
+			cacheKey = fmt.Appendf(cacheKey, "\x00%s\x00%s", name, files[name])
 		}
 	}
-	dir, err := Cached("java", content, func(dir string) error {
+	dir, err := Cached("java", cacheKey, func(dir string) error {
 		classes := filepath.Join(dir, "classes")
 		if err := compile(release, libraries, sources, filepath.Join(dir, "sources"), classes); err != nil {
 			return err

@@ -251,8 +251,9 @@ func (c *JavaCoordinator) await() error {
 	worked := time.Duration(0)
 	since := time.Now()
 	for {
-		if now := wantedTime(c.cmd.Process.Pid); now > worked+time.Second || now < worked {
-			// the sum drops when a thread ends
+		// The JVM is active if its runnable time has grown by a second, or has dropped because a thread has ended.
+		now := wantedTime(c.cmd.Process.Pid)
+		if now > worked+time.Second || now < worked {
 			worked = now
 			since = time.Now()
 		} else if time.Since(since) > time.Minute {

@@ -54,15 +54,20 @@ func Nacos(t testing.TB, password string) *NacosServer {
 	jar := os.Getenv(NacosVariable)
 	if jar != "" {
 		s.command = nacosCommand(jar, dir, port, password)
-	} else if s.command, err = rnacosCommand(dir, port, password); err != nil {
-		t.Fatal(err)
+	} else {
+		s.command, err = rnacosCommand(dir, port, password)
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 	s.await = s.ready
 	s.start()
 	if jar != "" && password != "" {
-		first := url.Values{"password": {password}}
-		if code, _, err := s.request(t, http.MethodPost, "v3/auth/user/admin", first); err != nil || code != http.StatusOK { // Nacos 2.x
-			s.Do(t, http.MethodPost, "v1/auth/users/admin", first)
+		// Set the administrator's first password. Try the API of Nacos 3.x, and fall back to the API of Nacos 2.x.
+		form := url.Values{"password": {password}}
+		code, _, err := s.request(t, http.MethodPost, "v3/auth/user/admin", form)
+		if err != nil || code != http.StatusOK {
+			s.Do(t, http.MethodPost, "v1/auth/users/admin", form)
 		}
 	}
 	return s

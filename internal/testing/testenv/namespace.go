@@ -66,7 +66,9 @@ func RunInNamespace(t *testing.T, environment ...string) {
 	}
 	cmd := exec.CommandContext(t.Context(), "sh", args...)
 	// Shared servers that the environment names are unreachable from the namespace.
-	cmd.Env = append(append(WithoutServers(os.Environ()), namespaceVariable+"=1", "GORACE=suppressions="+races+" "+os.Getenv("GORACE")), environment...)
+	cmd.Env = WithoutServers(os.Environ())
+	cmd.Env = append(cmd.Env, namespaceVariable+"=1", "GORACE=suppressions="+races+" "+os.Getenv("GORACE"))
+	cmd.Env = append(cmd.Env, environment...)
 	attr, err := inNewNetwork()
 	if err != nil {
 		Missing(t, "a network namespace", "run the tests on Linux")
@@ -78,8 +80,9 @@ func RunInNamespace(t *testing.T, environment ...string) {
 
 	err = cmd.Run()
 	out := output.Bytes()
-	var ended *exec.ExitError
-	if errors.Is(err, fs.ErrPermission) || errors.As(err, &ended) && ended.ExitCode() == noNamespace {
+	var exitErr *exec.ExitError
+	setupFailed := errors.As(err, &exitErr) && exitErr.ExitCode() == noNamespace
+	if errors.Is(err, fs.ErrPermission) || setupFailed {
 		Missing(t, fmt.Sprintf("a network namespace (%v: %s)", err, bytes.TrimSpace(out)),
 			"apt-get install iproute2, and run the tests as root or where users may make namespaces")
 	}

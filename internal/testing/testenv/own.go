@@ -121,9 +121,12 @@ func own(t testing.TB, name, dir string) *Server {
 	s := &Server{t: t, name: name, dir: dir}
 	t.Cleanup(func() {
 		s.Kill()
+		// Child processes of the killed server may still write to dir, so retry the removal for a while.
 		err := os.RemoveAll(dir)
-		for patience := time.Now().Add(remains); err != nil && time.Now().Before(patience); err = os.RemoveAll(dir) {
+		deadline := time.Now().Add(remains)
+		for err != nil && time.Now().Before(deadline) {
 			<-time.After(100 * time.Millisecond)
+			err = os.RemoveAll(dir)
 		}
 		if err != nil {
 			t.Error(err)

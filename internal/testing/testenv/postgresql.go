@@ -97,14 +97,15 @@ func startPostgreSQL(newest bool) (*url.URL, error) {
 	home := postgreSQLHome
 	if newest {
 		home, err = newestPostgreSQLIn(dir)
+		if err != nil {
+			return nil, errors.Join(err, os.RemoveAll(dir))
+		}
 	}
-	var command []string
-	if err == nil {
-		command, err = preparePostgreSQL(home, dir)
-	}
+	command, err := preparePostgreSQL(home, dir)
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+
 	const attempts = 3
 	for attempt := 1; ; attempt++ {
 		server, err := launchPostgreSQL(command, dir)

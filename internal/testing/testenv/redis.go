@@ -106,11 +106,12 @@ func RedisCluster(t testing.TB, primaries int) []*RedisServer {
 // ClusterOf is like RedisCluster, but starts each server with the function start, which is Redis or Valkey.
 func ClusterOf(t testing.TB, start func(t testing.TB, options ...string) *RedisServer, primaries int) []*RedisServer {
 	t.Helper()
+	const hashSlots = 16384 // fixed by Redis; each primary gets an equal range
 	servers := make([]*RedisServer, primaries)
 	for i := range servers {
 		servers[i] = start(t, "--cluster-enabled", "yes")
-		first := 16384 * i / primaries
-		last := 16384*(i+1)/primaries - 1
+		first := hashSlots * i / primaries
+		last := hashSlots*(i+1)/primaries - 1
 		servers[i].Do(t, fmt.Sprintf("CLUSTER ADDSLOTSRANGE %d %d", first, last))
 		servers[i].Do(t, fmt.Sprintf("CLUSTER SET-CONFIG-EPOCH %d", i+1))
 	}
@@ -169,7 +170,8 @@ func (s *RedisServer) Forget() {
 func (s *RedisServer) ready(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		text, err := s.ask("INFO everything")
-		if err != nil || !strings.Contains(text, "process_id:") || strings.Contains(text, "\nloading:1") {
+		loaded := strings.Contains(text, "process_id:") && !strings.Contains(text, "\nloading:1")
+		if err != nil || !loaded {
 			return false, errors.Join(fmt.Errorf("it answers %q", text), err)
 		}
 		if !strings.Contains(text, fmt.Sprintf("process_id:%d\r\n", p.cmd.Process.Pid)) {
@@ -184,11 +186,11 @@ func (s *RedisServer) ready(p *process) error {
 func (s *RedisServer) Do(t testing.TB, command string) string {
 	t.Helper()
 	text, err := s.ask(command)
-	if err == nil && strings.HasPrefix(text, "-") {
-		err = errors.New(text)
-	}
 	if err != nil {
 		t.Fatalf("Redis on %s: %s: %v", s.Addr(), command, err)
+	}
+	if strings.HasPrefix(text, "-") { // an error reply
+		t.Fatalf("Redis on %s: %s: %v", s.Addr(), command, text)
 	}
 	return text
 }
@@ -221,14 +223,21 @@ func (s *RedisServer) ask(command string) (string, error) {
 	if _, err := io.WriteString(conn, command+"\r\n"); err != nil {
 		return "", err
 	}
+
 	r := bufio.NewReader(conn)
 	line, err := r.ReadString('\n')
-	if err != nil || !strings.HasPrefix(line, "$") {
+	if err != nil {
 		return line, err
 	}
+	if !strings.HasPrefix(line, "$") { // a single-line reply
+		return line, nil
+	}
 	length, err := strconv.Atoi(strings.TrimSpace(line[1:]))
-	if err != nil || length < 0 {
+	if err != nil {
 		return line, err
+	}
+	if length < 0 { // a null reply
+		return line, nil
 	}
 	text := make([]byte, length)
 	_, err = io.ReadFull(r, text)

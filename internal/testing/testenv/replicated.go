@@ -82,7 +82,8 @@ func GaleraCluster(t testing.TB, nodes int) (dsns []string) {
 			"--wsrep-provider-options=gcache.size=16M;gmcast.listen_addr=tcp://" + address + ";ist.recv_addr=" + FreeAddress(t),
 			"--wsrep-sst-receive-address=" + FreeAddress(t),
 		})
-		servers, earlier = append(servers, cfg), append(earlier, address)
+		servers = append(servers, cfg)
+		earlier = append(earlier, address)
 	}
 	return createOwnDatabase(t, servers...)
 }

@@ -268,8 +268,11 @@ func awaitServer(p *process, dir string, port int) (*mysql.Config, error) {
 	root.Net = "unix"
 	root.Addr = filepath.Join(dir, "socket")
 	cfg := mysql.NewConfig()
-	cfg.User, cfg.Passwd = testUser, testPassword
-	cfg.Net, cfg.Addr = "tcp", net.JoinHostPort("127.0.0.1", fmt.Sprint(port))
+	cfg.User = testUser
+	cfg.Passwd = testPassword
+	cfg.Net = "tcp"
+	cfg.Addr = net.JoinHostPort("127.0.0.1", fmt.Sprint(port))
+
 	for {
 		err := execute(ctx, root.FormatDSN(),
 			"CREATE USER IF NOT EXISTS '"+testUser+"'@'%' IDENTIFIED BY '"+testPassword+"'",

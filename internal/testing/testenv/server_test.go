@@ -68,11 +68,12 @@ func TestServersDieWithTheirTestProcess(t *testing.T) {
 	var mariaDB, postgreSQL int
 	require.Eventually(t, func() bool {
 		text, err := os.ReadFile(report)
-		if err == nil {
-			_, err = fmt.Sscan(string(text), &mariaDB, &postgreSQL)
-			require.NoError(t, err)
+		if err != nil {
+			return false
 		}
-		return err == nil
+		_, err = fmt.Sscan(string(text), &mariaDB, &postgreSQL)
+		require.NoError(t, err)
+		return true
 	}, 5*time.Minute, 20*time.Millisecond)
 	for _, pid := range []int{mariaDB, postgreSQL} {
 		require.NoError(t, syscall.Kill(pid, 0), "the server runs")

@@ -89,9 +89,11 @@ var innoDBThread = regexp.MustCompile(`\n(?:MySQL|MariaDB) thread id (\d+)`)
 func innoDBTransactions(status string) map[string]string {
 	found := map[string]string{}
 	for _, part := range strings.Split(status, "\n---TRANSACTION ")[1:] {
-		first, _, _ := strings.Cut(part, "\n")
-		if thread := innoDBThread.FindStringSubmatch(part); thread != nil && strings.Contains(first, ", ACTIVE") {
-			found[thread[1]] = part
+		header, _, _ := strings.Cut(part, "\n")
+		match := innoDBThread.FindStringSubmatch(part)
+		if match != nil && strings.Contains(header, ", ACTIVE") {
+			threadID := match[1]
+			found[threadID] = part
 		}
 	}
 	return found

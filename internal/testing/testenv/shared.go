@@ -40,22 +40,22 @@ func StartShared() (environment []string, err error) {
 		mu      sync.Mutex
 		servers sync.WaitGroup
 	)
-	start := func(variable string, start func() (dsn string, err error)) {
+	startInBackground := func(variable string, start func() (dsn string, err error)) {
 		servers.Go(func() {
-			dsn, failed := start()
+			dsn, startErr := start()
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case failed == nil:
+			case startErr == nil:
 				environment = append(environment, sharedPrefix+variable+"="+dsn)
-			case !errors.Is(failed, errNotInstalled):
-				err = errors.Join(err, failed)
+			case !errors.Is(startErr, errNotInstalled):
+				err = errors.Join(err, startErr)
 			}
 		})
 	}
-	start(MariaDBVariable, func() (string, error) { return formatted(mariaDB.config()) })
-	start(MySQLVariable, func() (string, error) { return formatted(mySQL.config()) })
-	start(PostgreSQLVariable, func() (string, error) {
+	startInBackground(MariaDBVariable, func() (string, error) { return formatted(mariaDB.config()) })
+	startInBackground(MySQLVariable, func() (string, error) { return formatted(mySQL.config()) })
+	startInBackground(PostgreSQLVariable, func() (string, error) {
 		server, err := postgreSQL()
 		if err != nil {
 			return "", err

@@ -23,13 +23,22 @@ func StopProcess(pid int) error {
 // awaitStandstill waits until every thread of a process has stopped or ended. SIGSTOP reaches the threads one by one,
 // and a thread that is still running could respond to a request.
 func awaitStandstill(pid int) {
-	for running := true; running; {
-		running = false
-		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
-		for _, name := range threads {
-			stat, _ := os.ReadFile(name) // fails if the thread has ended
-			_, state, _ := strings.Cut(string(stat), ") ")
-			running = running || state != "" && !strings.Contains("TtZX", state[:1])
+	for hasRunningThread(pid) {
+		// Check again without a pause.
+	}
+}
+
+// hasRunningThread reports whether a process has a thread that has neither stopped nor ended.
+func hasRunningThread(pid int) bool {
+	const stoppedOrEnded = "TtZX" // the state letters for stopped, stopped by a tracer, zombie and dead
+	running := false
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid))
+	for _, name := range threads {
+		stat, _ := os.ReadFile(name) // fails if the thread has ended
+		_, state, _ := strings.Cut(string(stat), ") ")
+		if state != "" && !strings.Contains(stoppedOrEnded, state[:1]) {
+			running = true
 		}
 	}
+	return running
 }

@@ -40,7 +40,8 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 		c.refuse(f, "431", codeResourceExhausted, fmt.Sprintf("header fields of more than %d bytes", maxHeaders))
 		return c.err
 	}
-	if status, why, text := validateCall(f); status != "" {
+	status, why, text := validateCall(f)
+	if status != "" {
 		c.refuse(f, status, why, text)
 		return c.err
 	}
@@ -63,9 +64,8 @@ func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text stri
 			encoding = h.Value
 		}
 	}
-	suffix, ok := strings.CutPrefix(kind, contentType)
 	switch {
-	case !ok || suffix != "" && suffix != "+proto" && suffix[0] != ';':
+	case !isGRPCContentType(kind):
 		return "415", codeInvalidArgument, fmt.Sprintf(
 			"content-type %q; over HTTP/2 this port serves gRPC, application/grpc; health and metrics are on HTTP/1.1", kind)
 	case !java && f.PseudoValue("method") != "POST":
@@ -77,6 +77,15 @@ func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text stri
 			"grpc-encoding %q; use identity, and the key %s of headMap to compress bodies", encoding, keyCompressor)
 	}
 	return "", 0, ""
+}
+
+// isGRPCContentType reports whether value is application/grpc+proto, or application/grpc with optional parameters.
+func isGRPCContentType(value string) bool {
+	suffix, ok := strings.CutPrefix(value, contentType)
+	if !ok {
+		return false
+	}
+	return suffix == "" || suffix == "+proto" || suffix[0] == ';'
 }
 
 // accept opens a stream, sends the response headers, and runs Options.Accept for the stream on a new goroutine. The

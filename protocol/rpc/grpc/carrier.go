@@ -106,14 +106,9 @@ var (
 // Serve serves the connection until it ends. It returns io.EOF if the client has disconnected, nil after Close or the
 // idle timeout, and otherwise the error that ended the connection. All streams have ended when Serve returns.
 func (c *Carrier) Serve() error {
-	err := c.handshake()
-	// The writer must start after the handshake. When it hangs up it also reads from the connection, and could consume
-	// the client's preface.
-	c.serving.Go(c.write)
-	if err == nil {
-		err = c.read()
-	}
+	err := c.handshakeAndRead()
 	err = c.ended(err)
+
 	c.mu.Lock()
 	if c.err == nil {
 		c.err = err
@@ -136,6 +131,19 @@ func (c *Carrier) Serve() error {
 	return err
 }
 
+// handshakeAndRead performs the handshake, and then reads frames until an error occurs. It starts the writer even if
+// the handshake fails, so that a GOAWAY frame can still be sent.
+func (c *Carrier) handshakeAndRead() error {
+	err := c.handshake()
+	// The writer must start after the handshake. When it hangs up it also reads from the connection, and could consume
+	// the client's preface.
+	c.serving.Go(c.write)
+	if err != nil {
+		return err
+	}
+	return c.read()
+}
+
 // Close sends GOAWAY to the client and ends the connection. It does not block. Close the streams first, so that each
 // stream gets a status with the reason.
 func (c *Carrier) Close() {
@@ -146,7 +154,7 @@ func (c *Carrier) Close() {
 
 // goAway queues a GOAWAY frame, after which the writer closes the connection. The caller must hold c.mu.
 func (c *Carrier) goAway(why http2.ErrCode, text string) {
-	if c.leaving || c.err != nil {
+	if c.isEnding() {
 		return
 	}
 	c.leaving = true
@@ -154,6 +162,9 @@ func (c *Carrier) goAway(why http2.ErrCode, text string) {
 	// The writer closes the sending side. This deadline limits the wait for the client to close its side.
 	_ = c.nc.SetReadDeadline(time.Now().Add(lingering))
 }
+
+// isEnding reports whether the connection has failed or a GOAWAY frame has been queued. The caller must hold c.mu.
+func (c *Carrier) isEnding() bool { return c.err != nil || c.leaving }
 
 // queueFrames calls writeFrames to append HTTP/2 frames to the output buffer, and wakes the writer. Writing to the
 // buffer can fail only for an invalid frame, which this package does not create. The caller must hold c.mu.
@@ -182,14 +193,15 @@ func (c *Carrier) write() {
 	var b []byte
 	for {
 		c.mu.Lock()
-		for c.out.Len() == 0 && c.err == nil && !c.leaving {
+		for c.out.Len() == 0 && !c.isEnding() {
 			c.changed.Wait()
 		}
 		b = append(b[:0], c.out.Bytes()...)
 		c.out.Reset()
 		c.control = 0
-		ended := c.err != nil || c.leaving
+		ended := c.isEnding()
 		c.mu.Unlock()
+
 		if len(b) > 0 {
 			_, err := c.nc.Write(b)
 			c.mu.Lock()
@@ -215,8 +227,10 @@ func (c *Carrier) hangUp() {
 	leaving := c.leaving
 	c.mu.Unlock()
 	half, ok := c.nc.(interface{ CloseWrite() error })
-	if ok && leaving && half.CloseWrite() == nil {
-		_, _ = io.Copy(io.Discard, c.nc) // until the deadline that goAway has set
+	if ok && leaving {
+		if err := half.CloseWrite(); err == nil {
+			_, _ = io.Copy(io.Discard, c.nc) // until the deadline that goAway has set
+		}
 	}
 	_ = c.nc.Close()
 }

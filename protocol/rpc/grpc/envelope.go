@@ -21,6 +21,12 @@ const (
 	fieldBody        = 4
 )
 
+// Fields of an entry of a Protobuf map.
+const (
+	fieldEntryKey   = 1
+	fieldEntryValue = 2
+)
+
 // These keys of the head map carry the fields of a frame's header that GrpcMessageProto lacks.
 const (
 	keyCodec      = "codec-type"
@@ -100,12 +106,12 @@ func readEntry(b []byte) (key, value string, err error) {
 		if size < 0 {
 			return "", "", fmt.Errorf("%w: headMap: %w", errMessage, protowire.ParseError(size))
 		}
-		if kind == protowire.BytesType && (number == 1 || number == 2) {
+		if kind == protowire.BytesType && (number == fieldEntryKey || number == fieldEntryValue) {
 			text, _ := protowire.ConsumeBytes(b[n:])
 			if !utf8.Valid(text) {
 				return "", "", fmt.Errorf("%w: headMap: a text that is no UTF-8", errMessage)
 			}
-			if number == 1 {
+			if number == fieldEntryKey {
 				key = string(text)
 			} else {
 				value = string(text)
@@ -118,21 +124,25 @@ func readEntry(b []byte) (key, value string, err error) {
 
 // liftKeys moves the codec and the compressor from f's head map to its header fields.
 func liftKeys(f *frame.Frame) error {
-	for key, field := range map[string]*byte{keyCodec: &f.Codec, keyCompressor: &f.Compressor} {
-		text, ok := f.Head[key]
-		if !ok {
-			continue
-		}
-		delete(f.Head, key)
-		if text == "" {
-			continue
-		}
-		v, err := strconv.ParseUint(text, 10, 8)
-		if err != nil {
-			return fmt.Errorf("%w: headMap %s=%q is no number from 0 to 255", errMessage, key, text)
-		}
-		*field = byte(v)
+	if err := moveKeyToField(f.Head, keyCodec, &f.Codec); err != nil {
+		return err
 	}
+	return moveKeyToField(f.Head, keyCompressor, &f.Compressor)
+}
+
+// moveKeyToField removes key from head, and stores its decimal value in field. If the value is missing or empty,
+// field keeps its default.
+func moveKeyToField(head map[string]string, key string, field *byte) error {
+	text := head[key]
+	delete(head, key)
+	if text == "" {
+		return nil
+	}
+	v, err := strconv.ParseUint(text, 10, 8)
+	if err != nil {
+		return fmt.Errorf("%w: headMap %s=%q is no number from 0 to 255", errMessage, key, text)
+	}
+	*field = byte(v)
 	return nil
 }
 
@@ -160,11 +170,12 @@ func appendMessage(dst []byte, f *frame.Frame) []byte {
 
 // appendEntry appends one pair of the head map.
 func appendEntry(dst []byte, key, value string) []byte {
-	n := protowire.SizeTag(1) + protowire.SizeBytes(len(key)) + protowire.SizeTag(2) + protowire.SizeBytes(len(value))
+	keySize := protowire.SizeTag(fieldEntryKey) + protowire.SizeBytes(len(key))
+	valueSize := protowire.SizeTag(fieldEntryValue) + protowire.SizeBytes(len(value))
 	dst = protowire.AppendTag(dst, fieldHead, protowire.BytesType)
-	dst = protowire.AppendVarint(dst, uint64(n))
-	dst = protowire.AppendTag(dst, 1, protowire.BytesType)
+	dst = protowire.AppendVarint(dst, uint64(keySize+valueSize))
+	dst = protowire.AppendTag(dst, fieldEntryKey, protowire.BytesType)
 	dst = protowire.AppendString(dst, key)
-	dst = protowire.AppendTag(dst, 2, protowire.BytesType)
+	dst = protowire.AppendTag(dst, fieldEntryValue, protowire.BytesType)
 	return protowire.AppendString(dst, value)
 }

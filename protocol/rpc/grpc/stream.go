@@ -54,12 +54,12 @@ func (s *stream) receive(data []byte, size int) {
 			s.end(fmt.Errorf("%w: it is compressed; use the key %s of headMap instead", errMessage, keyCompressor))
 			return
 		}
-		size := binary.BigEndian.Uint32(data[1:])
-		if size > maxMessage {
-			s.end(fmt.Errorf("%w: a message of %d bytes, at most %d are allowed", frame.ErrTooLarge, size, maxMessage))
+		messageLen := binary.BigEndian.Uint32(data[1:])
+		if messageLen > maxMessage {
+			s.end(fmt.Errorf("%w: a message of %d bytes, at most %d are allowed", frame.ErrTooLarge, messageLen, maxMessage))
 			return
 		}
-		n := prefixLen + int(size)
+		n := prefixLen + int(messageLen)
 		if len(data) < n {
 			break
 		}
@@ -94,7 +94,10 @@ func (s *stream) message(b []byte) error {
 }
 
 // frameType returns the message type in the header of the frame b.
-func frameType(b []byte) byte { return b[9] }
+func frameType(b []byte) byte {
+	const messageTypeOffset = 9
+	return b[messageTypeOffset]
+}
 
 // endOfStream records that the client has closed its side of the stream, as gRPC clients do after their last request.
 // Read returns io.EOF only after all requests have a response, because rpc.Conn closes both directions when it sees the
@@ -123,12 +126,20 @@ func (s *stream) end(why error) {
 	s.carrier.changed.Broadcast()
 }
 
+// readWouldBlock reports whether Read must wait, because it has neither data nor an error to return. The caller must
+// hold carrier.mu.
+func (s *stream) readWouldBlock() bool {
+	hasInput := s.taken < len(s.in)
+	finished := s.half && s.waiting == 0 // see endOfStream
+	return !hasInput && !finished && s.ended == nil && !s.closed
+}
+
 // Read reads the incoming messages as a sequence of Seata frames.
 func (s *stream) Read(p []byte) (int, error) {
 	c := s.carrier
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for s.taken == len(s.in) && s.ended == nil && !s.closed && !(s.half && s.waiting == 0) {
+	for s.readWouldBlock() {
 		c.changed.Wait()
 	}
 	switch {
@@ -170,7 +181,8 @@ func (s *stream) Write(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		b := appendMessage(append(s.scratch[:0], 0, 0, 0, 0, 0), &f)
+		b := append(s.scratch[:0], 0, 0, 0, 0, 0) // the prefix, whose length is filled in below
+		b = appendMessage(b, &f)
 		binary.BigEndian.PutUint32(b[1:], uint32(len(b)-prefixLen))
 		if err := s.send(b, f.MessageType); err != nil {
 			return 0, err
@@ -192,13 +204,8 @@ func (s *stream) send(b []byte, messageType byte) error {
 	defer c.mu.Unlock()
 	for len(b) > 0 {
 		n := int64(min(len(b), c.frameMax))
-		// Wait for enough window, but for at most half of the initial window. A client may delay its WINDOW_UPDATE
-		// until it has read that much, so waiting for more could block forever. The connection's window may still have
-		// its small default size.
-		want := min(n, max(1, c.initialWindow/2))
-		for c.err == nil && !s.closed && !s.reset && (s.window < want || c.window < min(want, defaultWindow/2)) {
+		for s.mustWaitForWindow(n) {
 			c.changed.Wait()
-			want = min(n, max(1, c.initialWindow/2))
 		}
 		if err := s.unwritable(); err != nil {
 			return err
@@ -216,15 +223,31 @@ func (s *stream) send(b []byte, messageType byte) error {
 	return nil
 }
 
+// mustWaitForWindow reports whether the send windows are still too small for a DATA frame of n bytes. It returns false
+// if the stream can no longer be written. The caller must hold carrier.mu.
+func (s *stream) mustWaitForWindow(n int64) bool {
+	c := s.carrier
+	if c.err != nil || s.closed || s.reset {
+		return false
+	}
+	// Wait for at most half of the initial window. A client may delay its WINDOW_UPDATE until it has read that much, so
+	// waiting for more could block forever. The connection's window may still have its small default size.
+	streamNeeds := min(n, max(1, c.initialWindow/2))
+	connNeeds := min(streamNeeds, defaultWindow/2)
+	return s.window < streamNeeds || c.window < connNeeds
+}
+
 // flush waits until all bytes queued so far have been written.
 func (s *stream) flush() error {
 	c := s.carrier
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for end := c.queued; c.sent < end; c.changed.Wait() {
+	end := c.queued
+	for c.sent < end {
 		if err := s.unwritable(); err != nil {
 			return err
 		}
+		c.changed.Wait()
 	}
 	return nil
 }
@@ -268,11 +291,13 @@ func (s *stream) writeEnd(cause error) error {
 	if codeOf(cause) != codeOK {
 		fields = append(fields, "grpc-message", encodeStatusMessage(cause.Error()))
 	}
-	err := s.carrier.writeHeaders(s.id, true, fields...)
-	if err == nil && !s.half {
-		err = s.carrier.framer.WriteRSTStream(s.id, http2.ErrCodeNo)
+	if err := s.carrier.writeHeaders(s.id, true, fields...); err != nil {
+		return err
 	}
-	return err
+	if s.half {
+		return nil
+	}
+	return s.carrier.framer.WriteRSTStream(s.id, http2.ErrCodeNo)
 }
 
 // RemoteAddr returns the connection's remote address, which all its streams share.

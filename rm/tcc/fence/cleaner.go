@@ -38,7 +38,8 @@ func (f *Fence) CleanSteps(ctx context.Context, keep time.Duration) (deleted int
 // deleteOlder deletes, in batches, the records that match condition and have not changed for keep.
 func (f *Fence) deleteOlder(ctx context.Context, keep time.Duration, condition string, args ...any) (deleted int64, err error) {
 	before := time.Now().Add(-keep).UTC().Format(timeFormat)
-	condition, args = "gmt_modified < @ AND "+condition, append([]any{before}, args...)
+	condition = "gmt_modified < @ AND " + condition // "@" is the placeholder of a timestamp; see rebind
+	args = append([]any{before}, args...)
 	for {
 		n, err := f.cleanSome(ctx, condition, args)
 		deleted += n
@@ -54,11 +55,16 @@ func (f *Fence) deleteOlder(ctx context.Context, keep time.Duration, condition s
 // cleanSome deletes one batch of the records that match condition.
 func (f *Fence) cleanSome(ctx context.Context, condition string, args []any) (int64, error) {
 	keys, err := f.selectKeys(ctx, condition, args)
-	if err != nil || len(keys) == 0 {
+	if err != nil {
 		return 0, err
 	}
-	where := strings.TrimSuffix(strings.Repeat("(xid = ? AND branch_id = ?) OR ", len(keys)/2), " OR ")
-	result, err := f.db.ExecContext(outside(ctx), f.sql("DELETE FROM "+f.table+f.whereOnAllShards(where)), keys...)
+	if len(keys) == 0 {
+		return 0, nil
+	}
+	records := len(keys) / 2 // a primary key has two values
+	where := strings.TrimSuffix(strings.Repeat("(xid = ? AND branch_id = ?) OR ", records), " OR ")
+	query := f.sql("DELETE FROM " + f.table + f.whereOnAllShards(where))
+	result, err := f.db.ExecContext(outside(ctx), query, keys...)
 	if err != nil {
 		return 0, err
 	}
@@ -67,8 +73,8 @@ func (f *Fence) cleanSome(ctx context.Context, condition string, args []any) (in
 
 // selectKeys returns the primary keys of one batch of records that match condition: xid, branch id, xid, …
 func (f *Fence) selectKeys(ctx context.Context, condition string, args []any) (keys []any, err error) {
-	rows, err := f.db.QueryContext(outside(ctx),
-		f.sql("SELECT xid, branch_id FROM "+f.table+f.whereOnAllShards(condition)+" LIMIT ?"), append(args, cleanBatch)...)
+	query := f.sql("SELECT xid, branch_id FROM " + f.table + f.whereOnAllShards(condition) + " LIMIT ?")
+	rows, err := f.db.QueryContext(outside(ctx), query, append(args, cleanBatch)...)
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +98,12 @@ func (f *Fence) selectKeys(ctx context.Context, condition string, args []any) (k
 // check that the transaction is over. Pass tm.Manager.Ended as that function.
 func (f *Fence) CleanCalls(ctx context.Context, keep time.Duration, ended func(ctx context.Context, xid string) (bool, error)) (deleted int64, err error) {
 	names := f.calls.all()
+	if len(names) == 0 {
+		return 0, nil
+	}
 	before := time.Now().Add(-keep).UTC().Format(timeFormat)
-	for last := ""; len(names) > 0; {
+	last := "" // the next page starts after this XID
+	for {
 		xids, err := f.uncompensated(ctx, before, last, names)
 		if err != nil {
 			return deleted, fmt.Errorf("clean fence table %s of calls: %w", f.table, remedied(err))
@@ -123,8 +133,9 @@ func ofCalls(names []any) string {
 // ascending order and starting after lastXID.
 func (f *Fence) uncompensated(ctx context.Context, before, last string, names []any) (xids []string, err error) {
 	args := append([]any{last, tried, before}, names...)
-	rows, err := f.db.QueryContext(outside(ctx),
-		f.sql("SELECT DISTINCT xid FROM "+f.table+f.whereOnAllShards("xid > ? AND "+ofCalls(names))+" ORDER BY xid LIMIT ?"), append(args, cleanBatch)...)
+	where := f.whereOnAllShards("xid > ? AND " + ofCalls(names))
+	query := f.sql("SELECT DISTINCT xid FROM " + f.table + where + " ORDER BY xid LIMIT ?")
+	rows, err := f.db.QueryContext(outside(ctx), query, append(args, cleanBatch)...)
 	if err != nil {
 		return nil, err
 	}
@@ -143,11 +154,15 @@ func (f *Fence) uncompensated(ctx context.Context, before, last string, names []
 // transaction is over.
 func (f *Fence) cleanCallsOf(ctx context.Context, x, before string, names []any, ended func(context.Context, string) (bool, error)) (int64, error) {
 	over, err := ended(ctx, x)
-	if err != nil || !over {
+	if err != nil {
 		return 0, err
 	}
-	result, err := f.db.ExecContext(outside(ctx), f.sql("DELETE FROM "+f.table+f.whereOnAllShards("xid = ? AND "+ofCalls(names))),
-		append([]any{x, tried, before}, names...)...)
+	if !over {
+		return 0, nil
+	}
+	query := f.sql("DELETE FROM " + f.table + f.whereOnAllShards("xid = ? AND "+ofCalls(names)))
+	args := append([]any{x, tried, before}, names...)
+	result, err := f.db.ExecContext(outside(ctx), query, args...)
 	if err != nil {
 		return 0, err
 	}
@@ -200,12 +215,12 @@ func clean(ctx context.Context, f *Fence, cfg CleanerConfig) {
 	for {
 		_, err := f.Clean(ctx, cfg.Keep)
 		if cfg.Ended != nil {
-			_, failed := f.CleanCalls(ctx, cfg.Keep, cfg.Ended)
-			err = errors.Join(err, failed)
+			_, callsErr := f.CleanCalls(ctx, cfg.Keep, cfg.Ended)
+			err = errors.Join(err, callsErr)
 		}
 		if cfg.KeepSteps > 0 {
-			_, failed := f.CleanSteps(ctx, cfg.KeepSteps)
-			err = errors.Join(err, failed)
+			_, stepsErr := f.CleanSteps(ctx, cfg.KeepSteps)
+			err = errors.Join(err, stepsErr)
 		}
 		if err != nil && ctx.Err() == nil {
 			cfg.Logger.Warn("fence records not cleaned; trying again later", "error", err)

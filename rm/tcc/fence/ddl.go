@@ -13,8 +13,13 @@ import (
 // database/sql driver: "mysql" (also for MariaDB), "pgx" or "sqlite". The script comes from script/client/tcc/db, and
 // does nothing if the table already exists.
 func DDL(driver string) (string, error) {
-	name := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}[driver]
-	if name == "" {
+	var name string
+	switch driver {
+	case "mysql", "sqlite":
+		name = driver
+	case "pgx":
+		name = "postgresql"
+	default:
 		return "", fmt.Errorf("no fence table is known for the driver %q: want mysql, pgx or sqlite", driver)
 	}
 	script, err := table.Scripts.ReadFile(name + ".sql")

@@ -1,7 +1,6 @@
 package fence
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -123,10 +122,11 @@ func New(db *sql.DB, table string) (*Fence, error) {
 // NewPostgreSQL is like New, for a PostgreSQL database. It works with any driver.
 func NewPostgreSQL(db *sql.DB, table string) (*Fence, error) {
 	f, err := New(db, table)
-	if err == nil {
-		f.postgres = true
+	if err != nil {
+		return nil, err
 	}
-	return f, err
+	f.postgres = true
+	return f, nil
 }
 
 // sql converts a statement's placeholders to the database's syntax. In the input, "@" stands for a timestamp and "?"
@@ -190,10 +190,13 @@ func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 // returns ErrContradiction, marked as tcc.Unretryable.
 func (f *Fence) Confirm(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
 	found, err := f.end(ctx, b, committed, fn)
-	if err == nil && !found {
-		err = f.confirmed(ctx, b)
-	}
 	if err != nil {
+		return fmt.Errorf("confirm of branch %d of %s: %w", b.ID, b.XID, err)
+	}
+	if found {
+		return nil
+	}
+	if err := f.confirmed(ctx, b); err != nil {
 		return fmt.Errorf("confirm of branch %d of %s: %w", b.ID, b.XID, err)
 	}
 	return nil
@@ -251,10 +254,13 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 		return tcc.Unretryable(fmt.Errorf("%w: %s", ErrContradiction, s))
 	}
 	found, err := f.end(ctx, b, rolledBack, fn)
-	if err == nil && !found {
-		err = errConcurrentEnd
+	if err != nil {
+		return err
 	}
-	return err
+	if !found {
+		return errConcurrentEnd
+	}
+	return nil
 }
 
 // finishBranch changes the branch's status from tried to s and runs fn, in one local transaction. If the branch has no
@@ -268,8 +274,12 @@ func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.
 		if err != nil {
 			return fmt.Errorf("update of the fence record: %w", remedied(err))
 		}
-		if n, err := result.RowsAffected(); err != nil || n == 0 {
-			return cmp.Or(err, errUnchanged)
+		updated, err := result.RowsAffected()
+		if err != nil {
+			return err
+		}
+		if updated == 0 {
+			return errUnchanged
 		}
 		found = true
 		return fn(tx)
@@ -301,7 +311,9 @@ func (f *Fence) insert(ctx context.Context, tx *sql.Tx, b rm.Branch, s status) e
 	values := "?, ?, ?, ?, @, @"
 	args := []any{b.XID, b.ID, b.ResourceID, s, at, at}
 	if f.sharded {
-		columns, values, args = columns+", "+shardColumn, values+", ?", append(args, f.shardKey)
+		columns += ", " + shardColumn
+		values += ", ?"
+		args = append(args, f.shardKey)
 	}
 	_, err := tx.ExecContext(ctx, f.sql("INSERT INTO "+f.table+" ("+columns+") VALUES ("+values+")"), args...)
 	if err != nil {

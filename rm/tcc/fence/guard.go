@@ -72,10 +72,11 @@ func GuardCall[T, R any](f *Fence, c Call[T, R]) compensation.Action[T, R] {
 	}
 	if c.Call != nil {
 		a.Call = func(ctx context.Context, arg T) (result R, err error) {
-			err = guardTry(fenceOf, func(ctx context.Context, tx *sql.Tx, arg T) (err error) {
+			call := guardTry(fenceOf, func(ctx context.Context, tx *sql.Tx, arg T) (err error) {
 				result, err = c.Call(ctx, tx, arg)
 				return err
-			})(ctx, arg)
+			})
+			err = call(ctx, arg)
 			return result, err
 		}
 	}

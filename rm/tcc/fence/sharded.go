@@ -139,7 +139,11 @@ func (f *Fence) beginOnShard(ctx context.Context) (*sql.Tx, error) {
 			return tx, nil
 		}
 		_ = tx.Rollback() // it has changed nothing
-		if attempt == beginAttempts || sleep.For(ctx, backoff.Delay(attempt, time.Millisecond, 20*time.Millisecond)) != nil {
+		if attempt == beginAttempts {
+			return nil, fmt.Errorf("test Arana's connection to the shard: %w", remedied(err))
+		}
+		delay := backoff.Delay(attempt, time.Millisecond, 20*time.Millisecond)
+		if sleepErr := sleep.For(ctx, delay); sleepErr != nil {
 			return nil, fmt.Errorf("test Arana's connection to the shard: %w", remedied(err))
 		}
 	}
@@ -151,9 +155,10 @@ func (f *Fence) echo(ctx context.Context, tx *sql.Tx) error {
 	sent := rand.Text()
 	var received string
 	var count int
-	err := tx.QueryRowContext(ctx, "SELECT ? AS echo, COUNT(*) FROM "+f.table+" WHERE "+shardColumn+" = ? AND status = 0 AND status = 1",
-		sent, f.shardKey).Scan(&received, &count)
-	if errors.Is(err, sql.ErrNoRows) || err == nil && received != sent {
+	query := "SELECT ? AS echo, COUNT(*) FROM " + f.table + " WHERE " + shardColumn + " = ? AND status = 0 AND status = 1"
+	err := tx.QueryRowContext(ctx, query, sent, f.shardKey).Scan(&received, &count)
+	wrongEcho := err == nil && received != sent
+	if wrongEcho || errors.Is(err, sql.ErrNoRows) {
 		return errors.New("it returned the answer of another statement")
 	}
 	return err

@@ -54,7 +54,8 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 	r.Header.Set("Te", "trailers")
 	if deadline, ok := ctx.Deadline(); ok {
 		const most = 99_999_999 // gRPC allows at most eight digits
-		r.Header.Set("Grpc-Timeout", fmt.Sprintf("%dm", min(max(time.Until(deadline).Milliseconds(), 1), most)))
+		millis := min(max(time.Until(deadline).Milliseconds(), 1), most)
+		r.Header.Set("Grpc-Timeout", fmt.Sprintf("%dm", millis))
 	}
 
 	response, body, err := exchange(p.grpc, r)
@@ -76,7 +77,8 @@ func grpcStatus(r *http.Response) error {
 	text := r.Trailer.Get("Grpc-Status")
 	message := r.Trailer.Get("Grpc-Message")
 	if text == "" {
-		text, message = r.Header.Get("Grpc-Status"), r.Header.Get("Grpc-Message")
+		text = r.Header.Get("Grpc-Status")
+		message = r.Header.Get("Grpc-Message")
 	}
 	code, err := strconv.Atoi(text)
 	if err != nil {

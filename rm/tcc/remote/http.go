@@ -62,5 +62,6 @@ func exchange(client *http.Client, r *http.Request) (*http.Response, []byte, err
 
 // reason formats a participant's refusal for an error's text.
 func reason(body []byte) string {
-	return strings.ToValidUTF8(strings.TrimSpace(string(body[:min(len(body), maxReason)])), "")
+	start := body[:min(len(body), maxReason)]
+	return strings.ToValidUTF8(strings.TrimSpace(string(start)), "")
 }

@@ -23,10 +23,10 @@ var theProxy net.Listener
 func TestMain(m *testing.M) {
 	var err error
 	theProxy, err = net.Listen("tcp", "127.0.0.1:0")
-	if err == nil {
-		err = os.Setenv("HTTP_PROXY", "http://shop:secret@"+theProxy.Addr().String())
-	}
 	if err != nil {
+		panic(err)
+	}
+	if err := os.Setenv("HTTP_PROXY", "http://shop:secret@"+theProxy.Addr().String()); err != nil {
 		panic(err)
 	}
 	leaks.VerifyTestMain(m)

@@ -203,8 +203,11 @@ func (p *Participants) end(ctx context.Context, op barrier.Op, target string, c 
 // allowed parses target and checks it with Config.Allow.
 func (p *Participants) allowed(target string) (*url.URL, error) {
 	u, err := parse(target)
-	if err != nil || p.cfg.Allow == nil {
-		return u, err
+	if err != nil {
+		return nil, err
+	}
+	if p.cfg.Allow == nil {
+		return u, nil
 	}
 	if err := p.cfg.Allow(u); err != nil {
 		return nil, fmt.Errorf("URL %q: %w", u.Redacted(), err)

@@ -50,11 +50,13 @@ func join(plain, view any) any {
 			return v
 		}
 	default:
-		if text, ok := view.(string); ok && plain != view {
-			var read any
-			if exactjson.Unmarshal([]byte(text), &read) == nil && read == plain {
-				return Scalar{plain, strings.TrimSpace(text)}
-			}
+		text, ok := view.(string)
+		if !ok || plain == view { // The value did not arrive as text, or it is that text itself.
+			return plain
+		}
+		var parsed any
+		if exactjson.Unmarshal([]byte(text), &parsed) == nil && parsed == plain {
+			return Scalar{Value: plain, Text: strings.TrimSpace(text)}
 		}
 	}
 	return plain
@@ -65,7 +67,9 @@ func Split[T any](v T) (plain T, view any) {
 	if !holdsScalar(v) {
 		return v, nil
 	}
-	return replace(v, func(s Scalar) any { return s.Value }).(T), replace(v, func(s Scalar) any { return s.Text })
+	plain = replace(v, func(s Scalar) any { return s.Value }).(T)
+	view = replace(v, func(s Scalar) any { return s.Text })
+	return plain, view
 }
 
 // Plain returns v with the value in place of each Scalar.

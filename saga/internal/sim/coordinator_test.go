@@ -43,10 +43,9 @@ func (w *world) startCoordinator() {
 		Store: observedStore{w.store, w}, Sole: true, Dispatcher: dispatcher{w, w.coordinatorStops}, Recorder: w.history, Address: "tc:8091",
 		Machine: txn.Machine{RetryMaxMillis: w.plan.retryMax.Milliseconds()},
 	})
-	if err == nil {
-		err = c.Resume(ctx)
-	}
 	if err != nil {
+		w.fail("simulator", "start the coordinator: %v", err)
+	} else if err := c.Resume(ctx); err != nil {
 		w.fail("simulator", "start the coordinator: %v", err)
 	}
 	w.coordinator = c

@@ -28,9 +28,10 @@ func openDatabase() (*database, error) {
 		return nil, err
 	}
 	tables, err := sagalog.DDL("sqlite")
-	if err == nil {
-		_, err = conn.(driver.ExecerContext).ExecContext(context.Background(), tables+triggers, nil)
+	if err != nil {
+		return &database{conn, map[string]driver.Stmt{}}, err
 	}
+	_, err = conn.(driver.ExecerContext).ExecContext(context.Background(), tables+triggers, nil)
 	return &database{conn, map[string]driver.Stmt{}}, err
 }
 

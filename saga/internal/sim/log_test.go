@@ -100,10 +100,11 @@ func (w *world) readChanges(p *process) {
 	// because their state explains the other rows of the same transaction.
 	changes, err := w.db.run("SELECT * FROM changes ORDER BY kind = 'row' AND c = 'SignalWait' AND d <> 'RU' DESC, "+
 		"kind = 'instance' AND e = 1 DESC, rowid", nil)
-	if err == nil {
-		_, err = w.db.run("DELETE FROM changes", nil)
-	}
 	if err != nil {
+		w.fail("simulator", "read the log's changes: %v", err)
+		return
+	}
+	if _, err := w.db.run("DELETE FROM changes", nil); err != nil {
 		w.fail("simulator", "read the log's changes: %v", err)
 		return
 	}

@@ -56,7 +56,8 @@ func (attemptTracer) Finish(ctx context.Context) {
 	defer all.mu.Unlock()
 	all.returned = true
 	for _, a := range all.ended {
-		if a.info != chosen || !errors.Is(chosen.Stats().Error(), a.err) {
+		reachedCaller := a.info == chosen && errors.Is(chosen.Stats().Error(), a.err)
+		if !reachedCaller {
 			_ = a.call.Done(errDiscarded)
 		}
 	}

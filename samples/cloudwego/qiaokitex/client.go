@@ -68,11 +68,11 @@ func clientMiddleware(next endpoint.Endpoint) endpoint.Endpoint {
 		if err == nil {
 			failure = cmp.Or[error](info.Invocation().BizStatusErr(), thriftException(result))
 		}
-		refusal := recordAttempt(ctx, attempt{call: call, info: info, err: err}, failure, header)
+		receiptErr := recordAttempt(ctx, attempt{call: call, info: info, err: err}, failure, header)
 		if failure != nil {
 			return err // nil for a business error, which Kitex itself passes to the caller
 		}
-		return refusal
+		return receiptErr
 	}
 }
 

@@ -79,10 +79,11 @@ func Run(ctx context.Context, out io.Writer, start Start) error {
 		return err
 	}
 	defer stop()
-	for _, order := range []struct {
+	orders := []struct {
 		customer string
 		lamps    int
-	}{{"ann", 2}, {"carl", 3}, {"ann", 500}} {
+	}{{"ann", 2}, {"carl", 3}, {"ann", 500}}
+	for _, order := range orders {
 		status, _, err := Order(ctx, url, order.customer, order.lamps)
 		if err != nil {
 			return err
@@ -103,29 +104,36 @@ func Open(ctx context.Context, coordinator, driver string, dsn func(name string)
 	if err != nil {
 		return nil, err
 	}
-	open := func(name string, statements ...string) (db *sql.DB) {
-		cfg := datasource.Config{Driver: driver, DSN: dsn(name)}
-		if err == nil {
-			err = migrate(ctx, cfg, statements)
-		}
-		if err == nil {
-			db, err = q.OpenDBWith(ctx, cfg)
-		}
-		return db
-	}
-	env := &Env{
-		App:    q,
-		Client: q.Client(),
-		Orders: open("orders", "CREATE TABLE orders (id VARCHAR(32) PRIMARY KEY, customer TEXT, quantity BIGINT)"),
-		Stock: open("stock", "CREATE TABLE stock (item VARCHAR(32) PRIMARY KEY, quantity BIGINT)",
-			"INSERT INTO stock VALUES ('lamp', 100)"),
-		Accounts: open("accounts", "CREATE TABLE accounts (customer VARCHAR(32) PRIMARY KEY, balance BIGINT)",
-			"INSERT INTO accounts VALUES ('ann', 1000), ('carl', 0)"),
-	}
-	if err != nil {
+	env := &Env{App: q, Client: q.Client()}
+	if err := env.openDatabases(ctx, driver, dsn); err != nil {
 		return nil, errors.Join(err, env.Close(ctx))
 	}
 	return env, nil
+}
+
+// openDatabases creates the tables of the three databases, and opens the databases for use in global transactions.
+func (e *Env) openDatabases(ctx context.Context, driver string, dsn func(name string) string) error {
+	open := func(name string, statements ...string) (*sql.DB, error) {
+		cfg := datasource.Config{Driver: driver, DSN: dsn(name)}
+		if err := migrate(ctx, cfg, statements); err != nil {
+			return nil, err
+		}
+		return e.App.OpenDBWith(ctx, cfg)
+	}
+
+	var err error
+	e.Orders, err = open("orders", "CREATE TABLE orders (id VARCHAR(32) PRIMARY KEY, customer TEXT, quantity BIGINT)")
+	if err != nil {
+		return err
+	}
+	e.Stock, err = open("stock", "CREATE TABLE stock (item VARCHAR(32) PRIMARY KEY, quantity BIGINT)",
+		"INSERT INTO stock VALUES ('lamp', 100)")
+	if err != nil {
+		return err
+	}
+	e.Accounts, err = open("accounts", "CREATE TABLE accounts (customer VARCHAR(32) PRIMARY KEY, balance BIGINT)",
+		"INSERT INTO accounts VALUES ('ann', 1000), ('carl', 0)")
+	return err
 }
 
 // migrate runs the statements on a plain connection, and creates the undo table that AT mode needs.

@@ -26,7 +26,8 @@ func (s Suite[DB]) debit(t *testing.T, server string) {
 
 	table, column, _ := strings.Cut(s.Counter, ".")
 	sum := func() int {
-		n, err := strconv.Atoi(strings.Trim(d.query(t, "SELECT SUM("+column+") FROM "+table)[0], `"`))
+		rows := d.query(t, "SELECT SUM("+column+") FROM "+table)
+		n, err := strconv.Atoi(strings.Trim(rows[0], `"`))
 		require.NoError(t, err)
 		return n
 	}

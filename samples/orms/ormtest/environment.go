@@ -137,7 +137,9 @@ func (e *Environment) Database(t *testing.T, server string) *Database {
 	t.Cleanup(func() { require.NoError(t, plain.Close()) })
 	dialect := dialects[driver]
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, dialect))
-	db, err := datasource.Open(t.Context(), e.client.RM(), datasource.Config{Driver: driver, DSN: dsn, Dialect: dialect, Counters: e.counters, Isolation: e.Isolation})
+	db, err := datasource.Open(t.Context(), e.client.RM(), datasource.Config{
+		Driver: driver, DSN: dsn, Dialect: dialect, Counters: e.counters, Isolation: e.Isolation,
+	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	return &Database{DB: db, dialect: dialect, plain: plain}

@@ -111,10 +111,11 @@ func (s subject[DB]) commit(t *testing.T, e *Environment, call Call[DB], want st
 	t.Helper()
 	err := e.Run(t, func(ctx context.Context) error {
 		answer, err := call.Do(ctx, s.handle)
-		if err == nil {
-			assert.Equal(t, want, text(t, answer), "the answer")
+		if err != nil {
+			return err
 		}
-		return err
+		assert.Equal(t, want, text(t, answer), "the answer")
+		return nil
 	}, s.Database)
 	if !assert.NoError(t, err) {
 		_, err := call.Do(t.Context(), s.handle)

@@ -45,7 +45,8 @@ func run(ctx context.Context, coordinator, dir string) error {
 	if err := s.prepare(ctx); err != nil {
 		return err
 	}
-	for _, basket := range []map[string]int{{"lamp": 1, "chair": 2}, {"lamp": 1000}, {"chair": 3}} {
+	baskets := []map[string]int{{"lamp": 1, "chair": 2}, {"lamp": 1000}, {"chair": 3}}
+	for _, basket := range baskets {
 		order, err := s.buy(ctx, "ann", basket)
 		if err != nil {
 			log.Printf("%v: refused: %v", basket, err)

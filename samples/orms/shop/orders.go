@@ -70,10 +70,13 @@ func (s orderService) place(ctx context.Context, customer string, items []Item) 
 		}
 		paid := tx.Model(&Account{}).Where("customer = ? AND cents >= ?", customer, order.Payment.Cents).
 			Update("cents", gorm.Expr("cents - ?", order.Payment.Cents))
-		if paid.Error == nil && paid.RowsAffected == 0 {
+		if paid.Error != nil {
+			return paid.Error
+		}
+		if paid.RowsAffected == 0 {
 			return fmt.Errorf("%w: %s", errNoMoney, customer)
 		}
-		return paid.Error
+		return nil
 	})
 }
 

@@ -42,9 +42,10 @@ func TestTypesOfPostgreSQL(t *testing.T) {
 					Price: "12.3400", Published: old.Add(123456 * time.Microsecond), Length: time.Hour, State: "published", Address: "10.0.0.1"},
 				{Title: "b", ID: "00000000-0000-0000-0000-000000000002", Price: "0"},
 			}).Exec(ctx)
-			if err == nil {
-				_, err = db.ExecContext(ctx, "ALTER TABLE articles ADD COLUMN words tsvector GENERATED ALWAYS AS (to_tsvector('simple', title)) STORED")
+			if err != nil {
+				return err
 			}
+			_, err = db.ExecContext(ctx, "ALTER TABLE articles ADD COLUMN words tsvector GENERATED ALWAYS AS (to_tsvector('simple', title)) STORED")
 			return err
 		},
 		Calls: articles,

@@ -18,8 +18,15 @@ import (
 // Open returns an ent client for db, which must come from datasource.Open. server is "MySQL", "MariaDB", "PostgreSQL"
 // or "SQLite".
 func Open(db *sql.DB, server string) (*entgen.Client, error) {
-	name := map[string]string{"MySQL": dialect.MySQL, "MariaDB": dialect.MySQL, "PostgreSQL": dialect.Postgres, "SQLite": dialect.SQLite}[server]
-	if name == "" {
+	var name string
+	switch server {
+	case "MySQL", "MariaDB":
+		name = dialect.MySQL
+	case "PostgreSQL":
+		name = dialect.Postgres
+	case "SQLite":
+		name = dialect.SQLite
+	default:
 		return nil, fmt.Errorf("no dialect for %q", server)
 	}
 	return entgen.NewClient(entgen.Driver(entsql.OpenDB(name, db))), nil

@@ -125,10 +125,10 @@ func (t transport) Dial(_ context.Context, to service.Addresses) (service.Calls,
 		}, t.consumer...)...)
 		return call{conn}, err
 	}
-	stock, err1 := dial(stockInterface, to.Stock)
-	account, err2 := dial(accountInterface, to.Account)
-	points, err3 := dial(pointsInterface, to.Points)
-	if err := errors.Join(err1, err2, err3); err != nil {
+	stock, stockErr := dial(stockInterface, to.Stock)
+	account, accountErr := dial(accountInterface, to.Account)
+	points, pointsErr := dial(pointsInterface, to.Points)
+	if err := errors.Join(stockErr, accountErr, pointsErr); err != nil {
 		return service.Calls{}, nil, err
 	}
 

@@ -8,7 +8,10 @@ import (
 )
 
 // noStock and noMoney are the two responses with which the shop refuses a crowd's order.
-var noStock, noMoney = refused + service.ErrNoStock.Error(), refused + service.ErrNoMoney.Error()
+var (
+	noStock = refused + service.ErrNoStock.Error()
+	noMoney = refused + service.ErrNoMoney.Error()
+)
 
 // timedOut returns the number of timed-out transactions from the coordinator's metrics.
 func timedOut(values scrape.Values) int64 {

@@ -49,21 +49,23 @@ func (b *Books) differ(format string, args ...any) {
 
 // seed inserts the initial stock and balances, and gives each customer zero points.
 func (d *databases) seed(ctx context.Context, first goods) error {
-	for _, fill := range []struct {
-		service, columns string
+	tables := []struct {
+		service, columns string // each table has the same name as its service
 		amounts          map[string]int64
 	}{
 		{"stock", "(item, quantity)", first.stock},
 		{"account", "(customer, balance)", first.balance},
 		{"points", "(customer, points)", noneOf(first.balance)},
-	} {
+	}
+	for _, table := range tables {
 		var args []any
-		for name, amount := range fill.amounts {
+		for name, amount := range table.amounts {
 			args = append(args, name, amount)
 		}
-		rows := strings.Repeat(", (?, ?)", len(fill.amounts))[len(", "):]
-		if _, err := d.of[fill.service].ExecContext(ctx, "INSERT INTO "+fill.service+" "+fill.columns+" VALUES "+rows, args...); err != nil {
-			return fmt.Errorf("the database of the %s service: %w", fill.service, err)
+		placeholders := strings.Repeat(", (?, ?)", len(table.amounts))[len(", "):] // "(?, ?), (?, ?), …"
+		insert := "INSERT INTO " + table.service + " " + table.columns + " VALUES " + placeholders
+		if _, err := d.of[table.service].ExecContext(ctx, insert, args...); err != nil {
+			return fmt.Errorf("the database of the %s service: %w", table.service, err)
 		}
 	}
 	return nil
@@ -103,7 +105,11 @@ func (d *databases) compare(ctx context.Context, first goods, orders []answered)
 	if err != nil {
 		return b, err
 	}
-	stock, balance, points := maps.Clone(first.stock), maps.Clone(first.balance), noneOf(first.balance)
+
+	// These maps start with the initial amounts, and end with the amounts that the databases should have.
+	stock := maps.Clone(first.stock)
+	balance := maps.Clone(first.balance)
+	points := noneOf(first.balance)
 	for _, told := range orders {
 		n := told.order.Number
 		row, stands := stand[n]
@@ -132,7 +138,8 @@ func (d *databases) compare(ctx context.Context, first goods, orders []answered)
 	if len(stand) != int(b.Placed) {
 		b.differ("%d orders stand, and the customers placed %d of them", len(stand), b.Placed)
 	}
-	for _, of := range []struct {
+
+	tables := []struct {
 		service, query string
 		want           map[string]int64
 		sum            *int64
@@ -140,19 +147,21 @@ func (d *databases) compare(ctx context.Context, first goods, orders []answered)
 		{"stock", "SELECT item, quantity FROM stock", stock, &b.PiecesLeft},
 		{"account", "SELECT customer, balance FROM account", balance, &b.MoneyLeft},
 		{"points", "SELECT customer, points FROM points", points, &b.Points},
-	} {
-		found, err := amounts(ctx, d.of[of.service], of.query)
+	}
+	for _, table := range tables {
+		found, err := amounts(ctx, d.of[table.service], table.query)
 		if err != nil {
 			return b, err
 		}
-		for _, name := range slices.Sorted(maps.Keys(of.want)) {
-			*of.sum += found[name]
-			if found[name] != of.want[name] {
-				b.differ("%s of %s: %+d against its orders", of.service, name, found[name]-of.want[name])
+		for _, name := range slices.Sorted(maps.Keys(table.want)) {
+			*table.sum += found[name]
+			if found[name] != table.want[name] {
+				b.differ("%s of %s: %+d against its orders", table.service, name, found[name]-table.want[name])
 			}
 		}
 	}
-	b.PiecesBefore, b.MoneyBefore = total(first.stock), total(first.balance)
+	b.PiecesBefore = total(first.stock)
+	b.MoneyBefore = total(first.balance)
 	return b, nil
 }
 
@@ -220,7 +229,10 @@ const countUndo = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
 func (d *databases) left(ctx context.Context) (leftovers, error) {
 	left := leftovers{}
 	for name, db := range d.of {
-		count := map[string]string{undoRecords: countUndo, "open tries": "SELECT COUNT(*) FROM tcc_fence_log WHERE status = 1"}
+		count := map[string]string{ // by kind of leftover
+			undoRecords:  countUndo,
+			"open tries": "SELECT COUNT(*) FROM tcc_fence_log WHERE status = 1",
+		}
 		if slices.Contains(d.leaveUndo, name) {
 			delete(count, undoRecords)
 		}
@@ -243,13 +255,14 @@ func (d *databases) left(ctx context.Context) (leftovers, error) {
 // amounts runs a query whose rows have a name and a number, and returns the rows as a map.
 func amounts(ctx context.Context, db *sql.DB, query string) (map[string]int64, error) {
 	found := map[string]int64{}
-	return found, each(ctx, db, query, func(rows *sql.Rows) error {
+	err := each(ctx, db, query, func(rows *sql.Rows) error {
 		var name string
 		var n int64
 		err := rows.Scan(&name, &n)
 		found[name] = n
 		return err
 	})
+	return found, err
 }
 
 // orderRow is a row of the orders table. pending is true between the order's TCC try and its confirm.
@@ -261,12 +274,14 @@ type orderRow struct {
 // orders returns the rows of the orders table, by order number.
 func (d *databases) orders(ctx context.Context) (map[int64]orderRow, error) {
 	found := map[int64]orderRow{}
-	return found, each(ctx, d.of["order"], "SELECT number, customer, item, quantity, price, pending FROM orders", func(rows *sql.Rows) error {
+	const query = "SELECT number, customer, item, quantity, price, pending FROM orders"
+	err := each(ctx, d.of["order"], query, func(rows *sql.Rows) error {
 		var o orderRow
 		err := rows.Scan(&o.Number, &o.Customer, &o.Item, &o.Quantity, &o.Price, &o.pending)
 		found[o.Number] = o
 		return err
 	})
+	return found, err
 }
 
 // each runs a query and calls scan for each row.

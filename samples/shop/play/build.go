@@ -36,20 +36,28 @@ func Build(ctx context.Context, dir string, cfg Config) (Programs, error) {
 		return Programs{}, err
 	}
 	p := cfg.Programs
-	build := func(command *[]string, module, program string, arguments ...string) {
-		if len(*command) > 0 || err != nil {
-			return
+	// buildIfUnset builds a Go program and stores its command line in command, unless command is already set.
+	buildIfUnset := func(command *[]string, module, program string, arguments ...string) error {
+		if len(*command) > 0 {
+			return nil
 		}
 		binary := filepath.Join(dir, filepath.Base(filepath.Join(module, program)))
 		*command = append([]string{binary}, arguments...)
-		err = run(ctx, filepath.Join(root, module), "go", "build", "-o", binary, "./"+program)
+		return run(ctx, filepath.Join(root, module), "go", "build", "-o", binary, "./"+program)
 	}
-	build(&p.Coordinator, "", "cmd/qiao", "child", "server")
-	build(&p.Go, "", "samples/shop", "service")
+
+	if err := buildIfUnset(&p.Coordinator, "", "cmd/qiao", "child", "server"); err != nil {
+		return p, err
+	}
+	if err := buildIfUnset(&p.Go, "", "samples/shop", "service"); err != nil {
+		return p, err
+	}
 	if cfg.overDubbo() {
-		build(&p.GoOverDubbo, "samples/shop/overdubbo", "")
+		if err := buildIfUnset(&p.GoOverDubbo, "samples/shop/overdubbo", ""); err != nil {
+			return p, err
+		}
 	}
-	if len(cfg.Java) > 0 && len(p.Java) == 0 && err == nil {
+	if len(cfg.Java) > 0 && len(p.Java) == 0 {
 		p.Java, err = buildJava(ctx, root)
 	}
 	return p, err
@@ -129,10 +137,13 @@ func upToDate(list, sources string) bool {
 			return err
 		}
 		source, err := entry.Info()
-		if err == nil && !source.ModTime().Before(written.ModTime()) {
-			err = errors.New("it has changed")
+		if err != nil {
+			return err
 		}
-		return err
+		if !source.ModTime().Before(written.ModTime()) {
+			return errors.New("it has changed")
+		}
+		return nil
 	})
 	return err == nil
 }

@@ -203,7 +203,8 @@ func (c *crowd) place(ctx context.Context, o service.Order) string {
 			return answer
 		}
 		var op *net.OpError
-		if !errors.As(err, &op) || op.Op != "dial" {
+		dialFailed := errors.As(err, &op) && op.Op == "dial"
+		if !dialFailed {
 			return unknown
 		}
 		_ = sleep.For(ctx, dialPause)
@@ -245,12 +246,16 @@ func (c *crowd) report() {
 
 // sabotage kills and restarts each process once, when a given percentage of the orders has ended.
 func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
-	for _, act := range []struct {
+	if c.cfg.NoKill {
+		return nil
+	}
+	schedule := []struct {
 		percent int
 		victim  string
-	}{{15, "stock"}, {35, coordinator}, {50, "account"}, {65, "points"}, {80, "order"}} {
-		if c.cfg.NoKill || act.victim == coordinator && c.fleet.coordinator == nil {
-			continue
+	}{{15, "stock"}, {35, coordinator}, {50, "account"}, {65, "points"}, {80, "order"}}
+	for _, act := range schedule {
+		if act.victim == coordinator && c.fleet.coordinator == nil {
+			continue // external coordinators are not killed
 		}
 		for c.answered() < act.percent*c.cfg.Orders/100 {
 			select {
@@ -305,7 +310,8 @@ func (c *crowd) crash(ctx context.Context, name string) error {
 
 // These constants define the market: the items and customers from which a crowd's orders are drawn.
 const (
-	items, buyers = 100, 400
+	items  = 100
+	buyers = 400
 	// Every tenth item has little stock, and every tenth customer has little money, so that some orders are refused.
 	scarceEvery = 10
 	piecePrice  = 7

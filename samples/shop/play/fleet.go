@@ -84,11 +84,13 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 
 	for _, name := range service.Names {
 		p := &child.Process{Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout}
-		if command := cfg.Programs.OverHTTP[name]; command != nil {
-			setOverHTTP(p, command, dir, through[name])
-		} else if cfg.Programs.Spring != nil && cfg.language(name) == "java" {
+		httpCommand := cfg.Programs.OverHTTP[name]
+		switch {
+		case httpCommand != nil:
+			setOverHTTP(p, httpCommand, dir, through[name])
+		case cfg.Programs.Spring != nil && cfg.language(name) == "java":
 			setSpring(p, cfg.Programs.Spring, through[name], d.forJava[name], at)
-		} else {
+		default:
 			p.Command = serviceCommand(cfg, name, through[name], d, at)
 		}
 		f.services[name] = p
@@ -147,7 +149,10 @@ func (f *fleet) startTogether(ctx context.Context, names ...string) error {
 func (f *fleet) startProxies(ctx context.Context, target string, w *watch) (addresses map[string]string, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	f.hangUp = func() { cancel(); running.Wait() }
+	f.hangUp = func() {
+		cancel()
+		running.Wait()
+	}
 	addresses = map[string]string{}
 	for _, name := range service.Names {
 		listener, err := net.Listen("tcp", loopback+":0")

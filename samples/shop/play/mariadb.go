@@ -44,16 +44,21 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 		return nil, "", err
 	}
 	cfg := mysql.NewConfig()
-	cfg.User, cfg.Passwd, cfg.Net, cfg.Addr = "shop", rand.Text(), "tcp", address
+	cfg.User = "shop"
+	cfg.Passwd = rand.Text()
+	cfg.Net = "tcp"
+	cfg.Addr = address
 	users := filepath.Join(dir, "users.sql")
 	text := fmt.Sprintf("CREATE USER shop@'%%' IDENTIFIED BY '%s';\nGRANT ALL PRIVILEGES ON *.* TO shop@'%%';\n", cfg.Passwd)
 	if err := os.WriteFile(users, []byte(text), 0o600); err != nil {
 		return nil, "", err
 	}
+
+	port := address[len(loopback+":"):]
 	server = &child.Process{
 		Name: "mariadb", Address: address, Log: filepath.Join(dir, "mariadb.log"), Signal: syscall.SIGTERM,
 		Command: append(append([]string{daemon}, options...), "--init-file="+users, "--skip-name-resolve",
-			"--bind-address="+loopback, "--port="+address[len(loopback)+1:],
+			"--bind-address="+loopback, "--port="+port,
 			"--socket="+filepath.Join(dir, "socket"), "--pid-file="+filepath.Join(dir, "pid"),
 			"--connect-timeout=600",         // for a Java service that starts on a busy machine
 			"--innodb-flush-method=nosync"), // the data is temporary, and need not survive a crash of the machine

@@ -50,7 +50,8 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		return report, err
 	}
 	defer func() { err = s.close(err) }()
-	return (&show{shop: s, out: cfg.Out, watch: w}).run(ctx, cfg)
+	story := &show{shop: s, out: cfg.Out, watch: w}
+	return story.run(ctx, cfg)
 }
 
 // run plays every scene of the story, and then audits the books.

@@ -94,5 +94,6 @@ func allowCalls(p Programs, dir string, at map[string]string) ([]string, error) 
 	for name := range p.OverHTTP {
 		allow += "http://" + at[name] + "/tcc,"
 	}
-	return []string{"--http-allow", allow, "--http-secret-file", secret}, os.WriteFile(secret, []byte(rand.Text()+rand.Text()), 0o600)
+	err := os.WriteFile(secret, []byte(rand.Text()+rand.Text()), 0o600)
+	return []string{"--http-allow", allow, "--http-secret-file", secret}, err
 }

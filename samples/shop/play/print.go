@@ -17,8 +17,9 @@ func printOrder(w io.Writer, o Order) {
 	for _, b := range o.Path.Branches {
 		id := fmt.Sprint(b.ID)
 		two := fmt.Sprintf("%s +%d ms", b.PhaseTwo, b.TwoMillis)
-		if b.ID == 0 {
-			id, two = "-", "-"
+		if b.ID == 0 { // the registration was refused
+			id = "-"
+			two = "-"
 		}
 		if b.PhaseTwo == "" { // a saga step that was registered just before the service died
 			two = "-"

@@ -38,8 +38,9 @@ func stepName(resource string) string {
 // executor returns the service that does a branch's work. Normally that is the service that registers the branch. For a
 // saga step, it is the service that the engine calls.
 func (w *watch) executor(service string, r *protocol.BranchRegister) string {
-	if doer := w.steps[stepName(r.ResourceID)]; r.Type == protocol.TypeSaga && doer != "" {
-		return doer
+	stepService := w.steps[stepName(r.ResourceID)]
+	if r.Type == protocol.TypeSaga && stepService != "" {
+		return stepService
 	}
 	return service
 }

@@ -80,7 +80,8 @@ func (s *shop) close(failure error) error {
 		err = errors.Join(err, s.fleet.stop())
 	}
 	if s.databases != nil {
-		err = errors.Join(err, s.databases.close(errors.Is(failure, ErrInconsistent) && s.mariadb == nil))
+		keepDatabases := errors.Is(failure, ErrInconsistent) && s.mariadb == nil
+		err = errors.Join(err, s.databases.close(keepDatabases))
 	}
 	if s.mariadb != nil {
 		err = errors.Join(err, s.mariadb.Stop(), os.RemoveAll(filepath.Join(s.dir, mariaDBData)))

@@ -38,16 +38,22 @@ func scenes(mode service.Mode, kill bool) []scene {
 	story := []scene{
 		{tale: "ann orders two lamps", customer: "ann", lamps: 2, want: placed},
 		{tale: "bob orders more lamps than there are", customer: "bob", lamps: 500, want: refused + service.ErrNoStock.Error()},
-		{tale: "carl cannot pay; the stock service has already taken his lamp", customer: "carl", lamps: 1, want: refused + service.ErrNoMoney.Error()},
+		{
+			tale:     "carl cannot pay; the stock service has already taken his lamp",
+			customer: "carl", lamps: 1, want: refused + service.ErrNoMoney.Error(),
+		},
 	}
 	if kill {
-		story = append(story,
-			theStockDies(mode),
-			scene{tale: "kill -9 of the points service before an order", customer: "ann", lamps: 1, want: failed, victim: "points", before: true},
-		)
+		story = append(story, theStockDies(mode), scene{
+			tale:     "kill -9 of the points service before an order",
+			customer: "ann", lamps: 1, want: failed, victim: "points", before: true,
+		})
 	}
 	if kill && mode == service.Saga {
-		story = append(story, scene{tale: "kill -9 of the order service in the middle of its saga: it goes on when it is back", customer: "ann", lamps: 1, want: unknown, victim: "order"})
+		story = append(story, scene{
+			tale:     "kill -9 of the order service in the middle of its saga: it goes on when it is back",
+			customer: "ann", lamps: 1, want: unknown, victim: "order",
+		})
 	}
 	return append(story, scene{tale: "ann orders once more", customer: "ann", lamps: 1, want: placed})
 }
@@ -57,7 +63,10 @@ func scenes(mode service.Mode, kill bool) []scene {
 // wait for the restart.
 func theStockDies(mode service.Mode) scene {
 	if mode == service.Saga {
-		return scene{tale: "carl cannot pay; kill -9 of the stock service before it can put his lamp back", customer: "carl", lamps: 1, want: refused + service.ErrNoMoney.Error(), victim: "stock"}
+		return scene{
+			tale:     "carl cannot pay; kill -9 of the stock service before it can put his lamp back",
+			customer: "carl", lamps: 1, want: refused + service.ErrNoMoney.Error(), victim: "stock",
+		}
 	}
 	return scene{tale: "kill -9 of the stock service between its two phases", customer: "ann", lamps: 3, want: placed, victim: "stock"}
 }
@@ -91,7 +100,8 @@ func (s *show) perform(ctx context.Context, sc scene) ([]Order, error) {
 			return orders, err
 		}
 		orders = append(orders, o)
-		if o.Answer == failed && sc.want != failed && len(orders) < attempts {
+		failedUnexpectedly := o.Answer == failed && sc.want != failed
+		if failedUnexpectedly && len(orders) < attempts {
 			fmt.Fprintf(s.out, "\norder %d  %s: %s, %s; the customer tries again (%s)\n", o.Number, o.Tale, o.Answer, o.Outcome, o.Reason)
 			if err := sleep.For(ctx, pause); err != nil {
 				return orders, err
@@ -134,7 +144,9 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 		if sc.victim != "order" || ctx.Err() != nil {
 			return o, err
 		}
-		o.Answer, o.Reason = unknown, err.Error() // the order service was killed before it could respond
+		// The order service was killed before it could respond.
+		o.Answer = unknown
+		o.Reason = err.Error()
 	}
 
 	early := s.watch.drop() // the hook has not run if the order ended before the victim was killed
@@ -158,16 +170,21 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 // readyToDie waits until the service victim has deleted its undo records. A Java service deletes them a second after it
 // has reported a branch as committed. If it is killed in between, the record stays until Seata's daily cleanup.
 func (s *show) readyToDie(ctx context.Context, victim string) error {
-	for victim != "" {
+	if victim == "" {
+		return nil
+	}
+	for {
 		var n int64
-		if err := s.databases.of[victim].QueryRowContext(ctx, countUndo).Scan(&n); err != nil || n == 0 {
+		if err := s.databases.of[victim].QueryRowContext(ctx, countUndo).Scan(&n); err != nil {
 			return err
+		}
+		if n == 0 {
+			return nil
 		}
 		if err := sleep.For(ctx, 20*time.Millisecond); err != nil {
 			return err
 		}
 	}
-	return nil
 }
 
 // settled waits until the transaction with index n in the watch has ended in all its branches, and returns its path.

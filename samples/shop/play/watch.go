@@ -189,7 +189,13 @@ func (w *watch) registered(service string, r *protocol.BranchRegister, answer *p
 		return // the transaction did not begin in this shop
 	}
 	service = w.executor(service, r)
-	b := Branch{Service: service, Language: w.language(service), Mode: r.Type.String(), ID: answer.BranchID, OneMillis: now.Sub(p.began).Milliseconds()}
+	b := Branch{
+		Service:   service,
+		Language:  w.language(service),
+		Mode:      r.Type.String(),
+		ID:        answer.BranchID,
+		OneMillis: now.Sub(p.began).Milliseconds(),
+	}
 	switch {
 	case answer.Code != protocol.ResultSuccess:
 		b.PhaseOne = "refused: " + answer.Message
@@ -209,7 +215,8 @@ func (w *watch) registered(service string, r *protocol.BranchRegister, answer *p
 // recordDecision records that a service has requested a "commit" or a "rollback", and the status in the reply.
 func (w *watch) decided(xid, asked string, status protocol.GlobalStatus) {
 	if p := w.path(xid); p != nil {
-		p.Asked, p.Answer = asked, status.String()
+		p.Asked = asked
+		p.Answer = status.String()
 	}
 }
 

@@ -132,8 +132,10 @@ func post[T any](web *http.Client, url string) func(context.Context, T) error {
 			return err
 		}
 		reason := string(bytes.TrimSpace(text))
-		if refusal := Refusal(reason); resp.StatusCode == StatusRefused && refusal != nil {
-			return refusal
+		if resp.StatusCode == StatusRefused {
+			if refusal := Refusal(reason); refusal != nil {
+				return refusal
+			}
 		}
 		return fmt.Errorf("%s: %s: %s", url, resp.Status, reason)
 	}

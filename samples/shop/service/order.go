@@ -49,8 +49,14 @@ func (s *orderService) place(ctx context.Context, o Order) error {
 
 // unknown reports whether an order may have been placed although place failed.
 func unknown(err error) bool {
-	var away *tm.Unavailable
-	return errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errOpen) || (errors.As(err, &away) && away.Op == "commit" && !away.SafeToRetry)
+	if errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errOpen) {
+		return true
+	}
+	var unavailable *tm.Unavailable
+	if !errors.As(err, &unavailable) {
+		return false
+	}
+	return unavailable.Op == "commit" && !unavailable.SafeToRetry
 }
 
 // writeOrder inserts the order with plain SQL. Under AT and XA, the statement joins the global transaction that ctx

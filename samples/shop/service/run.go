@@ -62,7 +62,7 @@ func Run(ctx context.Context, cfg Config, transport Transport) error {
 		return err
 	}
 	defer db.Close()
-	own := database{db, cfg.Mode, c.RM()}
+	own := database{db: db, mode: cfg.Mode, rm: c.RM()}
 
 	switch cfg.Name {
 	case "order":

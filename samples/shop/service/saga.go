@@ -26,7 +26,8 @@ const (
 	// service has died. It is long enough for a running saga to wait for a service that is down.
 	sagaTimeout = time.Minute
 	// The names by which the state machine refers to ErrNoStock and ErrNoMoney.
-	noStock, noMoney = "NoStock", "NoMoney"
+	noStock = "NoStock"
+	noMoney = "NoMoney"
 )
 
 // errOpen means that the order's saga has begun, but this process does not know its outcome.
@@ -101,9 +102,26 @@ func (s *orderSaga) place(ctx context.Context, o Order) error {
 
 // outcome converts the final state of a saga to the error for the customer. It returns nil if the order was placed.
 func outcome(s *saga.Saga) error {
-	if s.Status == machine.Succeeded && s.Compensation == "" {
+	compensated := s.Compensation != ""
+	if s.Status == machine.Succeeded && !compensated {
 		return nil
 	}
+	reason := failureReason(s)
+	switch {
+	case s.Compensation == machine.Succeeded:
+		return reason
+	case compensated:
+		// The compensation has begun, and the coordinator will have it completed.
+		return fmt.Errorf("the order is being undone: %w", reason)
+	case s.Status == machine.Failed:
+		return reason
+	default:
+		return fmt.Errorf("%w: %w", errOpen, reason)
+	}
+}
+
+// failureReason returns the error of the saga's last failed step. It ignores failed compensations.
+func failureReason(s *saga.Saga) error {
 	reason := errors.New("the saga has failed")
 	for _, run := range s.States {
 		if run.Failure == nil || run.IsCompensation() {
@@ -118,11 +136,5 @@ func outcome(s *saga.Saga) error {
 			reason = fmt.Errorf("%s: %s", run.Name, run.Failure.Message)
 		}
 	}
-	switch {
-	case s.Compensation == machine.Succeeded, s.Compensation == "" && s.Status == machine.Failed:
-		return reason
-	case s.Compensation != "": // the coordinator will have the compensation completed
-		return fmt.Errorf("the order is being undone: %w", reason)
-	}
-	return fmt.Errorf("%w: %w", errOpen, reason)
+	return reason
 }

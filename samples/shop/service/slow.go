@@ -23,7 +23,9 @@ type slowTransport struct {
 
 // Serve implements Transport.
 func (s *slowTransport) Serve(ctx context.Context, address string, own Calls) error {
-	own.Take, own.Debit, own.Award = slowed(s, own.Take), slowed(s, own.Debit), slowed(s, own.Award)
+	own.Take = slowed(s, own.Take)
+	own.Debit = slowed(s, own.Debit)
+	own.Award = slowed(s, own.Award)
 	return s.Transport.Serve(ctx, address, own)
 }
 

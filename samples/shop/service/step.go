@@ -26,11 +26,13 @@ type step[T any] struct {
 // in returns idempotent versions of s.do and s.undo that run on db. Both may be called any number of times, in any
 // order, and concurrently. If two concurrent calls conflict, one call fails, and the engine retries it.
 func (s step[T]) in(db *sql.DB) (do, undo func(context.Context, T) error) {
-	return func(ctx context.Context, arg T) error {
-			return locally(ctx, db, func(tx *sql.Tx) error { return s.doOnce(ctx, tx, arg) })
-		}, func(ctx context.Context, arg T) error {
-			return locally(ctx, db, func(tx *sql.Tx) error { return s.undoOnce(ctx, tx, arg) })
-		}
+	do = func(ctx context.Context, arg T) error {
+		return locally(ctx, db, func(tx *sql.Tx) error { return s.doOnce(ctx, tx, arg) })
+	}
+	undo = func(ctx context.Context, arg T) error {
+		return locally(ctx, db, func(tx *sql.Tx) error { return s.undoOnce(ctx, tx, arg) })
+	}
+	return do, undo
 }
 
 // doOnce runs s.do, unless the step is already done or undone.
@@ -50,18 +52,25 @@ func (s step[T]) doOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 // undoOnce runs s.undo if the step is done, and marks the step as undone.
 func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 	state, err := s.note(ctx, tx, arg, "undone")
-	if err != nil || state != "done" {
+	if err != nil {
+		return err
+	}
+	if state != "done" {
 		// Either the step is already undone, or it never ran. In the second case, the new row keeps it from running
 		// later.
-		return err
+		return nil
 	}
 	result, err := tx.ExecContext(ctx,
 		"UPDATE saga_step SET state = 'undone' WHERE order_number = ? AND operation = ? AND state = 'done'", s.order(arg), s.operation)
 	if err != nil {
 		return err
 	}
-	if n, err := result.RowsAffected(); err != nil || n == 0 {
-		return err // a concurrent call has undone the step
+	n, err := result.RowsAffected()
+	if err != nil {
+		return err
+	}
+	if n == 0 {
+		return nil // a concurrent call has undone the step
 	}
 	return s.undo(ctx, tx, arg)
 }

@@ -59,8 +59,11 @@ func changedOne(result sql.Result, err, refusal error) error {
 		return err
 	}
 	n, err := result.RowsAffected()
-	if err == nil && n == 0 {
+	if err != nil {
+		return err
+	}
+	if n == 0 {
 		return refusal
 	}
-	return err
+	return nil
 }

@@ -25,17 +25,27 @@ type prefix struct{ scheme, host, port, path string }
 // Parse parses a list of URL prefixes that are separated by commas or white space.
 func Parse(text string) (List, error) {
 	var list List
-	for i, entry := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
-		p, err := parse(entry)
-		if err == nil && strings.Contains(entry, "?") {
-			err = errors.New("a prefix must have no query")
-		}
+	isSeparator := func(r rune) bool { return r == ',' || unicode.IsSpace(r) }
+	for i, entry := range strings.FieldsFunc(text, isSeparator) {
+		p, err := parseEntry(entry)
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", i+1, err)
 		}
 		list = append(list, p)
 	}
 	return list, nil
+}
+
+// parseEntry parses one entry of the list, which is a URL without a query.
+func parseEntry(entry string) (prefix, error) {
+	p, err := parse(entry)
+	if err != nil {
+		return prefix{}, err
+	}
+	if strings.Contains(entry, "?") {
+		return prefix{}, errors.New("a prefix must have no query")
+	}
+	return p, nil
 }
 
 // Check returns nil if target has the scheme, host and port of an entry, and a path equal to or below the entry's path.
@@ -47,7 +57,8 @@ func (l List) Check(target string) error {
 		return err
 	}
 	for _, p := range l {
-		if p.scheme == t.scheme && p.host == t.host && p.port == t.port && strings.HasPrefix(t.path, p.path) {
+		sameOrigin := p.scheme == t.scheme && p.host == t.host && p.port == t.port
+		if sameOrigin && strings.HasPrefix(t.path, p.path) {
 			return nil
 		}
 	}

@@ -87,10 +87,10 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 	}
 	var err error
 	s.coordinator, err = coordinator.New(ctx, cfg)
-	if err == nil {
-		err = s.coordinator.Start(ctx)
-	}
 	if err != nil {
+		return nil, errors.Join(err, s.store.Close())
+	}
+	if err := s.coordinator.Start(ctx); err != nil {
 		return nil, errors.Join(err, s.store.Close())
 	}
 	s.api = api.New(api.Config{

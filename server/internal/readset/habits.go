@@ -16,7 +16,8 @@ const (
 	maxCountedReads = 64
 	// A query's callers queue for a row if it has been saved at least minSaves times, and at least once in readsPerSave
 	// reads.
-	minSaves, readsPerSave = 2, 4
+	minSaves     = 2
+	readsPerSave = 4
 	// maxUnsavedReads is the number of consecutive reads without a save after which readers stop queuing, whatever the
 	// earlier counts are.
 	maxUnsavedReads = 8
@@ -88,7 +89,9 @@ func (h *habits) expectsSave(of habit) bool {
 	if n.reads < minNamedReads { // The name is new, or is different for each transaction.
 		n = h.counts.Get(of.anyName)
 	}
-	return n.saves >= minSaves && n.saves*readsPerSave >= n.reads && n.readsSinceSave < maxUnsavedReads
+	savedOften := n.saves >= minSaves && n.saves*readsPerSave >= n.reads
+	savedRecently := n.readsSinceSave < maxUnsavedReads
+	return savedOften && savedRecently
 }
 
 func (h *habits) noteRead(of habit) {

@@ -116,8 +116,12 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 	if m.incomplete(c.Transaction) {
 		return
 	}
-	if t := m.transactions[c.Transaction]; read.Locked && (t == nil || !slices.ContainsFunc(read.Tables, t.hasRead)) {
-		return // A locking read matters only if it supersedes an earlier read.
+	if read.Locked {
+		// A locking read matters only if it supersedes an earlier read.
+		t := m.transactions[c.Transaction]
+		if t == nil || !slices.ContainsFunc(read.Tables, t.hasRead) {
+			return
+		}
 	}
 	t := m.open(c.Transaction)
 	readAfter := c.Transaction
@@ -130,7 +134,12 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 		for _, values := range table.Rows { // values has the row's fingerprint, followed by the fingerprints of its columns.
 			key, r := find(t.rows, c, values[0])
 			if r == nil {
-				r = &row{query: read.Query, readAfter: readAfter, habit: habitOf(key, read.Query, c.Name), columns: make([]column, 0, len(table.Columns))}
+				r = &row{
+					query:     read.Query,
+					readAfter: readAfter,
+					habit:     habitOf(key, read.Query, c.Name),
+					columns:   make([]column, 0, len(table.Columns)),
+				}
 				t.rows[key] = r
 				m.grow(t, rowBytes)
 				m.habits.noteRead(r.habit)
@@ -138,8 +147,10 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 			m.grow(t, r.observe(table.Columns, values[1:]))
 		}
 		for _, pair := range table.Lookups {
-			if key, earlier := find(t.lookups, c, pair[0]); earlier.query == "" {
-				t.lookups[key] = lookup{read.Query, pair[1]}
+			keyFingerprint, rowFingerprint := pair[0], pair[1]
+			key, earlier := find(t.lookups, c, keyFingerprint)
+			if earlier.query == "" { // The transaction has not searched for this key before.
+				t.lookups[key] = lookup{read.Query, rowFingerprint}
 				m.grow(t, entryBytes)
 			}
 		}

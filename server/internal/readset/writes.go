@@ -92,7 +92,7 @@ func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
 		k.tx.rows[key] = r
 		k.grow(k.tx, rowBytes+len(r.query))
 	}
-	if _, kept := k.undo.columns[r]; r != nil && !kept {
+	if _, backedUp := k.undo.columns[r]; r != nil && !backedUp {
 		k.undo.columns[r] = slices.Clone(r.columns)
 		k.grow(k.tx, entryBytes+len(r.columns)*columnBytes)
 	}
@@ -101,10 +101,14 @@ func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
 		k.grow(k.tx, r.observe(w.Reread.Columns, w.Reread.Values))
 		return nil
 	}
-	if stale := k.checkLookups(w, r); stale != nil || r == nil {
+	if stale := k.checkLookups(w, r); stale != nil {
 		return stale
 	}
-	stale := r.staleColumn(w, k.writers.othersWrote(k.caller.Transaction, string(w.LockKey), r.readAfter))
+	if r == nil { // The transaction has not read this row.
+		return nil
+	}
+	othersWrote := k.writers.othersWrote(k.caller.Transaction, string(w.LockKey), r.readAfter)
+	stale := r.staleColumn(w, othersWrote)
 	r.apply(w)
 	if w.Overwrites() && !r.saved {
 		r.saved = true
@@ -124,14 +128,19 @@ func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
 // transaction has not read the row.
 func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 	for _, fingerprint := range w.KeysAfter {
-		if key, l := find(k.tx.lookups, k.caller, fingerprint); l.query != "" && !slices.Contains(w.KeysBefore, fingerprint) {
+		key, l := find(k.tx.lookups, k.caller, fingerprint)
+		if l.query != "" && !slices.Contains(w.KeysBefore, fingerprint) {
 			k.undo.lookups[key] = l // This write itself gives the key to a row, so the earlier lookup is obsolete.
 			delete(k.tx.lookups, key)
 		}
 	}
-	overwritesUnread := slices.ContainsFunc(w.Columns, func(c ext.ColumnWrite) bool { return c.Overwrites && (r == nil || r.column(c.Name) == nil) })
+	overwritesUnread := slices.ContainsFunc(w.Columns, func(c ext.ColumnWrite) bool {
+		return c.Overwrites && (r == nil || r.column(c.Name) == nil)
+	})
 	for _, fingerprint := range w.KeysBefore {
-		if _, l := find(k.tx.lookups, k.caller, fingerprint); l.query != "" && l.row != w.Row && overwritesUnread {
+		_, l := find(k.tx.lookups, k.caller, fingerprint)
+		keyHasNewRow := l.query != "" && l.row != w.Row
+		if keyHasNewRow && overwritesUnread {
 			return &ext.StaleWrite{Query: l.query}
 		}
 	}
@@ -156,11 +165,15 @@ func (r *row) staleColumn(w ext.RowWrite, othersWrote bool) string {
 		if !c.Overwrites || read == nil || read.locked {
 			continue
 		}
-		if read.value != c.Before || read.varied && !usesLatestRead {
-			// A query of another goroutine may have reported the old value after the transaction's own write.
-			if ownValue := read.written != unseen && read.written == c.Before && !othersWrote; !ownValue {
-				return c.Name
-			}
+		changedSinceRead := read.value != c.Before
+		maySaveOlderRead := read.varied && !usesLatestRead
+		if !changedSinceRead && !maySaveOlderRead {
+			continue
+		}
+		// A query of another goroutine may have reported the old value after the transaction's own write.
+		isOwnValue := read.written != unseen && read.written == c.Before && !othersWrote
+		if !isOwnValue {
+			return c.Name
 		}
 	}
 	return ""
@@ -180,13 +193,15 @@ func (r *row) apply(w ext.RowWrite) {
 		return
 	}
 	for _, c := range w.Columns {
-		switch read := r.column(c.Name); {
-		case read == nil:
-		case read.value == c.Before, read.written == c.Before:
+		read := r.column(c.Name)
+		if read == nil {
+			continue
+		}
+		if read.value == c.Before || read.written == c.Before {
 			read.value = c.After
 			read.written = c.After
 			read.varied = read.varied && !c.Overwrites
-		default:
+		} else {
 			read.value = unseen
 			read.written = unseen
 		}

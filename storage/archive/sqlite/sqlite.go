@@ -57,20 +57,27 @@ func (f *file) use(ctx context.Context, do func(context.Context, *sql.DB) error)
 	}
 	// If a query were cancelled, database/sql would replace the connection by one on which setupSQL has not run.
 	ctx = context.WithoutCancel(ctx)
-	err := f.open(ctx)
-	if err == nil {
-		err = do(ctx, f.db)
+	if err := f.open(ctx); err != nil {
+		return f.handleError(err)
 	}
-	if err == nil {
-		return nil
+	if err := do(ctx, f.db); err != nil {
+		return f.handleError(err)
 	}
+	return nil
+}
+
+// handleError closes the database, so that the next call reopens it. It also renames a corrupt file, and deletes a
+// large file if the disk is full. It returns err with the file's path, and with any error of that cleanup.
+func (f *file) handleError(err error) error {
 	_ = f.Close() // the first error is more informative
 	if hasCode(err, codes.SQLITE_CORRUPT) || hasCode(err, codes.SQLITE_NOTADB) {
 		f.logger.Warn("the history is damaged, and begins anew", "error", err, "moved_to", f.path+damagedSuffix)
 		err = errors.Join(err, os.Rename(f.path, f.path+damagedSuffix), os.RemoveAll(f.path+"-wal"))
 	}
 	// On a full disk SQLite cannot even delete rows.
-	if info, _ := os.Stat(f.path); hasCode(err, codes.SQLITE_FULL) && info != nil && info.Size() > 1<<20 {
+	info, _ := os.Stat(f.path)
+	isLarge := info != nil && info.Size() > 1<<20
+	if hasCode(err, codes.SQLITE_FULL) && isLarge {
 		f.logger.Warn("the disk is full: the history is removed to free space for transactions", "file", f.path)
 		err = errors.Join(err, os.Remove(f.path), os.RemoveAll(f.path+"-wal"))
 	}
@@ -90,12 +97,14 @@ func (f *file) open(ctx context.Context) error {
 	}
 	// Create the file first, because SQLite would make it world-readable.
 	private, err := os.OpenFile(f.path, os.O_RDWR|os.O_CREATE, 0o600)
-	if err == nil {
-		err = private.Close()
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		f.db, err = sql.Open("sqlite", "file:"+url.PathEscape(f.path))
+	if err := private.Close(); err != nil {
+		return err
 	}
+
+	f.db, err = sql.Open("sqlite", "file:"+url.PathEscape(f.path))
 	if err != nil {
 		return err
 	}
@@ -107,10 +116,15 @@ func (f *file) open(ctx context.Context) error {
 // Spare implements archive.Store. If space is short, it first deletes a damaged file that was set aside earlier.
 func (f *file) Spare(ctx context.Context) (int64, error) {
 	free, err := disk.FreeBytes(filepath.Dir(f.path))
-	if err == nil && free < f.keepFree && os.Remove(f.path+damagedSuffix) == nil {
-		return f.Spare(ctx)
+	if err != nil {
+		return free - f.keepFree, err
 	}
-	return free - f.keepFree, err
+	if free < f.keepFree {
+		if err := os.Remove(f.path + damagedSuffix); err == nil {
+			return f.Spare(ctx) // Measure again, now that the file is gone.
+		}
+	}
+	return free - f.keepFree, nil
 }
 
 // Close implements archive.Store.

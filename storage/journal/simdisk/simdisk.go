@@ -199,8 +199,8 @@ func (f *file) Sync() error {
 		return err
 	}
 	failed := f.disk.may("sync", f.name)
-	for s, written := range f.content.dirty {
-		if failed != nil || !written {
+	for s, pending := range f.content.dirty {
+		if failed != nil || !pending { // A failed sync drops the sector, and later syncs skip it.
 			f.content.dirty[s] = false
 			continue
 		}

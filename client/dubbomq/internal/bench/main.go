@@ -62,8 +62,9 @@ func main() {
 	if *asJSON {
 		format = `{"callMs":%.2f,"messagesMs":%.2f,"ratio":%.2f}` + "\n"
 	}
-	a, b := times[0][*calls/2], times[1][*calls/2]
-	fmt.Printf(format, a, b, a/b)
+	callMedian := times[0][*calls/2]
+	messagesMedian := times[1][*calls/2]
+	fmt.Printf(format, callMedian, messagesMedian, callMedian/messagesMedian)
 }
 
 // trip makes one round trip.
@@ -109,10 +110,11 @@ func plain(servers []string) trip {
 		check(err)
 	}
 	back := make(chan struct{}, 1)
-	for topic, handle := range map[string]func(){
+	handlersByTopic := map[string]func(){
 		"bench-ping": func() { send("bench-pong", run) },
 		"bench-pong": func() { back <- struct{}{} },
-	} {
+	}
+	for topic, handle := range handlersByTopic {
 		send(topic, "create") // The first message makes the broker create the topic.
 		subscribe(servers, topic, run, handle)
 	}

@@ -65,7 +65,10 @@ func (s *stream) run(ctx context.Context) {
 	attach := func() {
 		context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 		go readChunks(ctx, s.conn, read)
-		go func() { writeChunks(ctx, s.conn, write); cancel() }()
+		go func() {
+			writeChunks(ctx, s.conn, write)
+			cancel()
+		}()
 	}
 	if s.conn != nil {
 		attach()
@@ -76,10 +79,13 @@ func (s *stream) run(ctx context.Context) {
 	s.heardAt = time.Now()
 	s.onTick()
 	for time.Since(s.heardAt) < silence {
-		from, to := read, write
+		// A nil channel disables its case in the select below. Read from conn only if the peer is known and the window
+		// has room. Write to conn only if the next payload has arrived.
+		from := read
 		if s.peer == Acceptors || len(s.unacked) == window {
 			from = nil
 		}
+		to := write
 		next, ready := s.received[s.expected]
 		if !ready {
 			to = nil
@@ -127,12 +133,15 @@ func (s *stream) receive(p packet) {
 		return
 	}
 	s.heardAt = time.Now()
-	if p.Ack > s.acked && p.Ack-s.acked <= uint64(len(s.unacked)) {
+
+	acksNewPackets := p.Ack > s.acked && p.Ack-s.acked <= uint64(len(s.unacked))
+	if acksNewPackets {
 		s.unacked = s.unacked[p.Ack-s.acked:]
 		s.acked = p.Ack
 		s.progressAt = s.heardAt
 		s.retries = 0
 	}
+
 	switch {
 	case p.Kind == kindOpen, p.Kind == kindData && p.Seq < s.expected:
 		s.ackOwed++ // The packet is a duplicate, so our last acknowledgement may have been lost.
@@ -162,7 +171,10 @@ func (s *stream) onTick() {
 
 // retransmitAfter returns the current retransmission timeout. It backs off exponentially, because retransmissions make
 // an overloaded broker even slower.
-func (s *stream) retransmitAfter() time.Duration { return retransmit << min(s.retries, 2) }
+func (s *stream) retransmitAfter() time.Duration {
+	const maxDoublings = 2
+	return retransmit << min(s.retries, maxDoublings)
+}
 
 func (s *stream) sendData(chunk []byte) {
 	s.send(kindData, s.acked+uint64(len(s.unacked)), chunk)
@@ -201,15 +213,18 @@ func readChunks(ctx context.Context, conn net.Conn, chunks chan<- []byte) {
 // chunks instead of ending the stream. The last bytes in the other direction, such as the reason for a refusal, must
 // still be delivered.
 func writeChunks(ctx context.Context, conn net.Conn, chunks <-chan []byte) {
-	var err error
+	writeFailed := false
 	for {
 		select {
 		case chunk := <-chunks:
 			if len(chunk) == 0 {
 				return
 			}
-			if err == nil {
-				_, err = conn.Write(chunk)
+			if writeFailed {
+				continue
+			}
+			if _, err := conn.Write(chunk); err != nil {
+				writeFailed = true
 			}
 		case <-ctx.Done():
 			return

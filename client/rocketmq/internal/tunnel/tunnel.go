@@ -110,17 +110,22 @@ func (e *Endpoint) Dial(target string) (net.Conn, error) {
 func (e *Endpoint) Deliver(message []byte) {
 	var p packet
 	n, err := binary.Decode(message, binary.BigEndian, &p.header)
-	p.payload = message[n:]
-	if err != nil || len(p.payload) > maxPayload || p.From == Acceptors {
+	if err != nil {
 		return
+	}
+	p.payload = message[n:]
+	if len(p.payload) > maxPayload || p.From == Acceptors {
+		return // The packet is invalid.
 	}
 	opens := p.Kind == kindOpen && p.To == Acceptors && e.accept != nil
 	if !opens && p.To != e.Address {
-		return
+		return // The packet is for another endpoint.
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	switch s := e.streams[p.Stream]; {
+	s := e.streams[p.Stream]
+	switch {
 	case s != nil:
 		offer(s.inbox, p)
 	case opens && len(e.streams) < MaxConnections:
@@ -137,10 +142,12 @@ func (e *Endpoint) start(s *stream) {
 	s.endpoint = e
 	s.inbox = make(chan packet, 2*window)
 	s.received = map[uint64][]byte{}
-	s.ended, e.streams[s.id] = make(chan struct{}), s
+	s.ended = make(chan struct{})
+	e.streams[s.id] = s
 	go func() {
 		defer close(s.ended)
-		if e.run(s); s.peer != Acceptors {
+		e.run(s)
+		if s.peer != Acceptors {
 			s.send(kindReset, 0, nil)
 		}
 		e.mu.Lock()

@@ -101,15 +101,19 @@ func (d *directive) set(key, value string) error {
 	text := map[string]*string{"name": &d.name}
 	call := "try-timeout"
 	if d.kind == kindTCC {
-		text["confirm"], text["cancel"] = &d.confirm, &d.cancel
+		text["confirm"] = &d.confirm
+		text["cancel"] = &d.cancel
 	} else {
-		text["compensate"], call = &d.compensate, "call-timeout"
+		text["compensate"] = &d.compensate
+		call = "call-timeout"
 	}
 	times := map[string]*time.Duration{call: &d.callTimeout, "timeout": &d.timeout, "wait": &d.wait, "give-up-after": &d.giveUpAfter}
+
 	switch {
 	case text[key] != nil:
 		*text[key] = value
-		if strings.ContainsAny(value, "\"`,\\") || key == "name" && len(value) > 64 {
+		nameTooLong := key == "name" && len(value) > 64
+		if strings.ContainsAny(value, "\"`,\\") || nameTooLong {
 			return fmt.Errorf("want at most 64 bytes without quotes, commas and backslashes")
 		}
 	case times[key] != nil:

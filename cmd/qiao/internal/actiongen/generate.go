@@ -90,7 +90,7 @@ func (w *writer) writeInterface(i *annotated) {
 		w.actions = append(w.actions, Action{Kind: a.kind, Name: a.name, Interface: i.name, Method: a.method, Fenced: a.fenced})
 		w.writeArgument(i, a)
 	}
-	fence, also := "", ""
+	var fence, also string
 	if fenced {
 		w.used["fence"] = true
 		fence = "f *fence.Fence, "
@@ -190,7 +190,7 @@ func passed(a action, method string) string {
 func (w *writer) writeRegistration(i *annotated, a action) {
 	arg := w.argument(i, a)
 	takes := "ctx context.Context, arg " + arg
-	open, end := "", ""
+	var open, end string
 	if a.fenced {
 		w.used["sql"] = true
 		takes = "ctx context.Context, tx *sql.Tx, arg " + arg
@@ -275,8 +275,11 @@ func (w *writer) duration(d time.Duration) string {
 // writeMethod writes the proxy's method that runs phase one of an action.
 func (w *writer) writeMethod(i *annotated, a action) {
 	w.f("\n")
-	for line := range strings.Lines(cmp.Or(a.doc, a.method+" is the phase one of "+strconv.Quote(a.name)+".") + "\n//\n") {
-		w.f("%s\n", strings.TrimRight("// "+strings.TrimPrefix(strings.TrimSuffix(line, "\n"), "//"), " "))
+	doc := cmp.Or(a.doc, a.method+" is the phase one of "+strconv.Quote(a.name)+".")
+	for line := range strings.Lines(doc + "\n//\n") {
+		line = strings.TrimSuffix(line, "\n")
+		line = strings.TrimPrefix(line, "//")
+		w.f("%s\n", strings.TrimRight("// "+line, " "))
 	}
 	w.f("// It is a branch of the global transaction that ctx carries. When it fails, return\n")
 	w.f("// the error from the function given to tm.Run.\n")
@@ -325,6 +328,5 @@ func exported(name string) string {
 
 func unexported(name string) string {
 	r, size := utf8.DecodeRuneInString(name)
-	lower := string(unicode.ToLower(r)) + name[size:]
-	return lower
+	return string(unicode.ToLower(r)) + name[size:]
 }

@@ -81,7 +81,11 @@ func (w *writer) importOf(name string) (target string, spec *ast.ImportSpec) {
 		if err != nil {
 			continue
 		}
-		if called := baseName(target); spec.Name != nil && spec.Name.Name == name || spec.Name == nil && called == name {
+		localName := baseName(target)
+		if spec.Name != nil {
+			localName = spec.Name.Name
+		}
+		if localName == name {
 			return target, spec
 		}
 	}

@@ -87,7 +87,10 @@ func (s *source) readTypes(decl *ast.GenDecl, only string) {
 	for _, spec := range decl.Specs {
 		t := spec.(*ast.TypeSpec)
 		i, ok := t.Type.(*ast.InterfaceType)
-		if !ok || only != "" && t.Name.Name != only {
+		if !ok {
+			continue
+		}
+		if only != "" && t.Name.Name != only {
 			continue
 		}
 		if found := s.readInterface(t, i); len(found.actions) > 0 {

@@ -21,10 +21,9 @@ func (s *source) signatureOf(m *ast.Field) (sig signature, ok bool) {
 	fn := m.Type.(*ast.FuncType)
 	known := len(s.problems)
 	flat := flatten(fn.Params)
-	switch {
-	case len(flat) == 0 || flat[0].typ != "context.Context":
+	if len(flat) == 0 || flat[0].typ != "context.Context" {
 		s.problems.add(s.at(m), "%s: its first parameter must be ctx context.Context", name)
-	default:
+	} else {
 		flat = flat[1:]
 		if len(flat) > 0 && flat[0].typ == "*sql.Tx" {
 			sig.fenced = true
@@ -33,7 +32,8 @@ func (s *source) signatureOf(m *ast.Field) (sig signature, ok bool) {
 	}
 	sig.params = flat
 	s.checkParams(m, name, flat)
-	switch results := flatten(fn.Results); {
+	results := flatten(fn.Results)
+	switch {
 	case len(results) == 1 && results[0].typ == "error":
 	case len(results) == 2 && results[1].typ == "error":
 		sig.result = results[0].typ

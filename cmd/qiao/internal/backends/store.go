@@ -47,7 +47,8 @@ func OpenStoreUnchecked(ctx context.Context, cfg *config.Config, address string,
 	}
 	// Run the garbage collector less often while the store loads. Almost nothing that the store reads becomes garbage,
 	// and collections would take a fifth of the loading time.
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	previousGCPercent := debug.SetGCPercent(400)
+	defer debug.SetGCPercent(previousGCPercent)
 	return daemon.OpenEmbedded(ctx, cfg, address, logger)
 }
 
@@ -87,10 +88,16 @@ func openRedisStore(ctx context.Context, cfg *config.Config, address string, log
 		return daemon.Opened{}, err
 	}
 	mode := strings.ToLower(r.Mode)
-	place := "Redis " + map[string]string{
-		redis.Single: net.JoinHostPort(r.Host, strconv.Itoa(r.Port)), redis.Sentinel: r.MasterName + " of " + r.SentinelHosts,
-		redis.Cluster: "cluster " + r.ClusterNodes,
-	}[mode]
+	place := "Redis "
+	switch mode {
+	case redis.Single:
+		place += net.JoinHostPort(r.Host, strconv.Itoa(r.Port))
+	case redis.Sentinel:
+		place += r.MasterName + " of " + r.SentinelHosts
+	case redis.Cluster:
+		place += "cluster " + r.ClusterNodes
+	}
+
 	var dial func(ctx context.Context, network, address string) (net.Conn, error)
 	if r.TLS {
 		source, err := certs.Open(certs.Files{Cert: r.CertFile, Key: r.KeyFile, CA: r.CAFile}, logger)

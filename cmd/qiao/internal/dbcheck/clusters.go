@@ -45,14 +45,18 @@ func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster)
 	seen := make(map[string][]string)
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
-	for end := time.Now().Add(sampleFor); ; <-tick.C { // sample fails once ctx has ended
+	end := time.Now().Add(sampleFor)
+	for {
+		// The loop need not watch ctx, because sample fails once ctx has ended.
 		if err := sample(ctx, db, d, seen); err != nil {
 			return nil, fmt.Errorf("read undo_log: %w", err)
 		}
 		if time.Now().After(end) {
 			break
 		}
+		<-tick.C
 	}
+
 	for _, address := range slices.Sorted(maps.Keys(seen)) {
 		for _, x := range seen[address] {
 			foreign, err := c.isForeign(ctx, db, d, address, x)
@@ -81,8 +85,11 @@ func (c Cluster) isForeign(ctx context.Context, db *sql.DB, d schema.Dialect, ad
 	if slices.Contains(c.Addresses, address) {
 		var left int
 		err := db.QueryRowContext(ctx, "SELECT COUNT(*) FROM undo_log WHERE log_status = 0 AND xid = "+d.Placeholder(1), x).Scan(&left)
-		if err != nil || left > 0 {
+		if err != nil {
 			return false, err
+		}
+		if left > 0 {
+			return false, nil
 		}
 	}
 	known, err := c.Knows(ctx, x)

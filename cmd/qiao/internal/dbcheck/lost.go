@@ -78,8 +78,10 @@ func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([
 			lost = append(lost, records)
 		}
 	}
-	slices.SortFunc(lost, func(a, b []Record) int { // branch ids grow with time
-		return cmp.Or(cmp.Compare(b[len(b)-1].Branch, a[len(a)-1].Branch), cmp.Compare(b[0].XID, a[0].XID))
+	// Sort the most recent transaction first. Branch ids grow with time, so compare the last branch of each.
+	slices.SortFunc(lost, func(a, b []Record) int {
+		lastA, lastB := a[len(a)-1], b[len(b)-1]
+		return cmp.Or(cmp.Compare(lastB.Branch, lastA.Branch), cmp.Compare(b[0].XID, a[0].XID))
 	})
 	return lost, nil
 }

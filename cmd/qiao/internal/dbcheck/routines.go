@@ -22,13 +22,18 @@ var listOpaqueRoutines = map[schema.Dialect]string{
 // call.
 func refusedRoutines(ctx context.Context, conn meta.Queryer, d schema.Dialect) (findings []Finding, err error) {
 	functions, err := meta.RefusedFunctions(ctx, conn, d)
-	if err != nil || listOpaqueRoutines[d] == "" {
+	if err != nil {
 		return nil, err
 	}
+	if listOpaqueRoutines[d] == "" {
+		return nil, nil
+	}
+	// If this query fails, the functions above are still reported, together with the error.
 	rows, err := conn.Query(ctx, listOpaqueRoutines[d])
 	opaque := map[string][]string{}
 	for _, row := range rows {
-		opaque[text(row[1])] = append(opaque[text(row[1])], text(row[0]))
+		name, routineType := text(row[0]), text(row[1])
+		opaque[routineType] = append(opaque[routineType], name)
 	}
 	add := func(found string, names []string) {
 		const shown = 10

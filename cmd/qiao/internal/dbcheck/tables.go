@@ -9,7 +9,6 @@
 package dbcheck
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -81,7 +80,11 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 		findings = append(findings, Finding{Found: spot.Reason, Remedy: spot.Remedy})
 	}
 	routines, err := refusedRoutines(ctx, conn, d)
-	findings, unread = append(findings, routines...), cmp.Or(unread, err)
+	findings = append(findings, routines...)
+	if unread == nil {
+		unread = err
+	}
+
 	children := map[[2]string]*schema.Table{}
 	child := func(key schema.Reference) (_ *schema.Table, err error) {
 		name := [2]string{key.Schema, key.Table}
@@ -149,7 +152,8 @@ func refusals(table *schema.Table) (findings []Finding) {
 func refusedCascades(table *schema.Table, child func(schema.Reference) (*schema.Table, error)) (findings []Finding) {
 	check := func(h schema.Hazard, updated []string) {
 		for _, r := range at.CascadeRefusals(table, updated, child) {
-			h.Reason, h.Remedy = "it cascades to "+r.Table+", and is refused if that changes rows there", r.Err.Error()
+			h.Reason = "it cascades to " + r.Table + ", and is refused if that changes rows there"
+			h.Remedy = r.Err.Error()
 			findings = append(findings, refusal("may refuse", table.Name, h))
 		}
 	}

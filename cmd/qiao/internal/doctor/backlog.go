@@ -37,15 +37,18 @@ func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 	if sqlerr.NoTable(err) {
 		return
 	}
-	var all outbox.Backlog
-	if err == nil {
-		all, err = box.Backlog(ctx)
-	}
 	if err != nil {
 		d.noteUnread("outbox", err)
 		return
 	}
-	switch dueSince := oldestDue(ctx); {
+	all, err := box.Backlog(ctx)
+	if err != nil {
+		d.noteUnread("outbox", err)
+		return
+	}
+
+	dueSince := oldestDue(ctx)
+	switch {
 	case isStuck(dueSince):
 		d.problem("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest has been due for %s", all.Waiting+all.Overdue, display.Since(dueSince)),
 			"start a relay, or repair the broker; the relay's log and the column qiao_outbox.last_error have the error")

@@ -25,8 +25,8 @@ func (d *doctor) checkConfiguration() {
 	}
 	reserve := int64(loaded.DiskReserveMiB)
 	dir := nearestExisting(loaded.Data)
-	free, err := disk.FreeBytes(dir)
-	free >>= 20
+	freeBytes, err := disk.FreeBytes(dir)
+	free := freeBytes >> 20
 	switch {
 	case err != nil:
 		d.problem("disk", fmt.Sprintf("the data directory %s cannot be examined: %v", loaded.Data, err), "run this command on the server's machine, as the server's user")

@@ -23,15 +23,18 @@ import (
 
 // checkDatabase connects to a service's database and runs all database checks.
 func (d *doctor) checkDatabase(ctx context.Context) {
+	const remedy = "remove the cause: until then its services fail with the same error. If it has too many clients, end those that nobody needs"
 	db, err := sql.Open(d.Driver, d.DSN)
-	if err == nil {
-		defer func() { _ = db.Close() }()
-		err = db.PingContext(ctx)
-	}
 	if err != nil {
-		d.problem("database", err.Error(), "remove the cause: until then its services fail with the same error. If it has too many clients, end those that nobody needs")
+		d.problem("database", err.Error(), remedy)
 		return
 	}
+	defer func() { _ = db.Close() }()
+	if err := db.PingContext(ctx); err != nil {
+		d.problem("database", err.Error(), remedy)
+		return
+	}
+
 	d.checkAT(ctx, db)
 	d.checkLocks(ctx, db)
 	d.checkPrepared(ctx, db)
@@ -114,15 +117,20 @@ func isNotFound(err error) bool {
 // readOnly reports whether the database refuses all writes. If that cannot be determined, the database is assumed to be
 // writable.
 func readOnly(ctx context.Context, db *sql.DB, driver string) bool {
-	ask, known := map[string]string{
-		"mysql": "SELECT IF(@@innodb_read_only, 1, @@global.read_only)", // Aurora's readers may set only innodb_read_only.
-		"pgx":   "SHOW transaction_read_only",
-	}[driver]
-	if !known {
+	var query string
+	switch driver {
+	case "mysql":
+		query = "SELECT IF(@@innodb_read_only, 1, @@global.read_only)" // Aurora's readers may set only innodb_read_only.
+	case "pgx":
+		query = "SHOW transaction_read_only"
+	default:
 		return false
 	}
 	var answer string
-	return db.QueryRowContext(ctx, ask).Scan(&answer) == nil && answer != "0" && !strings.EqualFold(answer, "off")
+	if err := db.QueryRowContext(ctx, query).Scan(&answer); err != nil {
+		return false
+	}
+	return answer != "0" && !strings.EqualFold(answer, "off")
 }
 
 // lockWaits holds, for each driver, a query for the sessions that block other sessions and are not blocked themselves,
@@ -168,7 +176,8 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 		who := fmt.Sprintf("session %d", session)
 		remedy := "if its program has forgotten it, end it: " + fmt.Sprintf(ask.end, session)
 		if session == 0 {
-			who, remedy = "a prepared branch of XA", "it ends with its global transaction"+d.oldestPrepared(ctx, db)
+			who = "a prepared branch of XA"
+			remedy = "it ends with its global transaction" + d.oldestPrepared(ctx, db)
 		}
 		d.problem("locks", fmt.Sprintf("%s keeps others waiting for its locks in the database: %d, the longest for %s, with %s",
 			who, waiting, time.Duration(seconds)*time.Second, clip.EllipsisRunes(what, 200)), remedy)
@@ -234,9 +243,13 @@ func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 // the transaction is still open, or if the server could not be asked.
 func (d *doctor) remedyFor(ctx context.Context, b *datasource.PreparedBranch) string {
 	t, err := d.Client.Transaction(ctx, b.XID)
-	switch {
-	case err != nil && !isNotFound(err), err == nil && t.Phase != operator.Ended:
+	if err != nil && !isNotFound(err) {
 		return ""
+	}
+	if err == nil && t.Phase != operator.Ended {
+		return ""
+	}
+	switch {
 	case t.Status == protocol.StatusCommitted.String():
 		return "the transaction was committed, so: " + b.Commit
 	case t.Status == protocol.StatusRollbacked.String() || t.Status == protocol.StatusTimeoutRollbacked.String():

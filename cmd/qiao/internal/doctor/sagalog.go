@@ -77,8 +77,11 @@ func (d *doctor) reportSagaBacklog(b sagalog.Backlog) {
 // which of them were repaired by hand.
 func (d *doctor) checkHalfUndone(ctx context.Context, cfg sagalog.Config) error {
 	count, example, err := sagalog.CountHalfUndone(ctx, cfg)
-	if err != nil || count == 0 {
+	if err != nil {
 		return err
+	}
+	if count == 0 {
+		return nil
 	}
 	retries := "it is unknown whether they are being retried"
 	if sagas, err := listSagas(ctx, cfg, sagalog.Filter{State: sagalog.StateUndoFailed}); err == nil && len(sagas) > 0 {
@@ -95,7 +98,8 @@ func (d *doctor) checkHalfUndone(ctx context.Context, cfg sagalog.Config) error 
 func describeRetries(sagas []sagalog.Summary) string {
 	var retrying, overdue, global, unretried int
 	for i := range sagas {
-		switch s := &sagas[i]; {
+		s := &sagas[i]
+		switch {
 		case s.Retrying && isStuck(s.Ended):
 			// Each attempt updates s.Ended, and attempts are less than a minute apart. So the retries have stalled.
 			overdue++
@@ -127,8 +131,11 @@ func describeRetries(sagas []sagalog.Summary) string {
 // checkStepsInDoubt reports succeeded sagas that have a step whose outcome is unknown.
 func (d *doctor) checkStepsInDoubt(ctx context.Context, cfg sagalog.Config) error {
 	sagas, err := listSagas(ctx, cfg, sagalog.Filter{InDoubt: true})
-	if err != nil || len(sagas) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(sagas) == 0 {
+		return nil
 	}
 	newest := &sagas[0]
 	d.note("saga log", fmt.Sprintf("succeeded sagas with steps in doubt: %s, such as %s with the step %s",
@@ -141,8 +148,11 @@ func (d *doctor) checkStepsInDoubt(ctx context.Context, cfg sagalog.Config) erro
 // checkUnreadSignals reports sagas that ended without reading all of their signals.
 func (d *doctor) checkUnreadSignals(ctx context.Context, cfg sagalog.Config) error {
 	sagas, err := listSagas(ctx, cfg, sagalog.Filter{UnreadSignals: true})
-	if err != nil || len(sagas) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(sagas) == 0 {
+		return nil
 	}
 	newest := &sagas[0]
 	d.note("saga log", fmt.Sprintf("sagas that ended with unread signals: %s, such as %s with the signal %s",

@@ -26,13 +26,18 @@ func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 	}
 	groups := operator.GroupByProblem(stuck)
 	groups = groups[:min(len(groups), maxGroups)]
+
+	// Report each resource that does not carry out its phase-two requests, unless a group already describes it.
 	for _, away := range o.Away {
-		if !slices.ContainsFunc(groups, func(g operator.ProblemGroup) bool { return g.Resource == away.Resource && retries(&g.Example) }) {
-			d.problem("services", fmt.Sprintf("%s has not carried out its orders for %s (transactions that wait: %d): %s",
-				away.Resource, display.Since(away.Since), away.Transactions, strings.TrimSpace(away.Reason)),
-				"start or repair "+cmp.Or(away.Application, "the service that owns this resource")+"; `qiao tx show "+away.XID+"` tells more")
+		describesResource := func(g operator.ProblemGroup) bool { return g.Resource == away.Resource && retries(&g.Example) }
+		if slices.ContainsFunc(groups, describesResource) {
+			continue
 		}
+		d.problem("services", fmt.Sprintf("%s has not carried out its orders for %s (transactions that wait: %d): %s",
+			away.Resource, display.Since(away.Since), away.Transactions, strings.TrimSpace(away.Reason)),
+			"start or repair "+cmp.Or(away.Application, "the service that owns this resource")+"; `qiao tx show "+away.XID+"` tells more")
 	}
+
 	left := len(stuck)
 	for i := range groups {
 		d.reportGroup(&groups[i])
@@ -64,10 +69,13 @@ func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, m
 	for len(stuck) < operator.MaxBulk {
 		page, err := d.Client.Transactions(ctx, filter)
 		stuck = append(stuck, slices.DeleteFunc(page.Items, func(t operator.Transaction) bool {
-			return t.Lingers || retries(&t) && t.Problem.Resource == ""
+			return t.Lingers || (retries(&t) && t.Problem.Resource == "")
 		})...)
-		if err != nil || page.Next == "" || page.Next == filter.Cursor {
+		if err != nil {
 			return stuck, false, err
+		}
+		if page.Next == "" || page.Next == filter.Cursor {
+			return stuck, false, nil
 		}
 		filter.Cursor = page.Next
 	}

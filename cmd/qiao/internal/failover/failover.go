@@ -92,11 +92,15 @@ type probe struct {
 func (t *Transport) Choose(ctx context.Context, authorization string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	n, first := len(t.Servers), int(t.current.Load())
+	n := len(t.Servers)
+	first := int(t.current.Load())
 	probes := make(chan probe, n)
 	failures := make([]string, n)
-	unready := -1
-	for started, finished := 0, 0; finished < n; {
+	unready := -1 // index of the first server that responded but was not ready
+
+	// Each iteration starts one more probe, and then waits for any probe's result or for headStart to pass.
+	var started, finished int
+	for finished < n {
 		if started < n {
 			i := (first + started) % n
 			started++

@@ -80,7 +80,10 @@ func driverConstant(name string) rule {
 // driverName is like driverConstant, but handles a driver name that is written as a string literal.
 func (r *rewriter) driverName(n *ast.BasicLit, stack []ast.Node) {
 	name := strings.Trim(n.Value, "\"`")
-	if _, ok := drivers[name]; !ok || n.Kind != token.STRING || r.opens(n, stack) {
+	if _, ok := drivers[name]; !ok || n.Kind != token.STRING {
+		return
+	}
+	if r.opens(n, stack) {
 		return
 	}
 	if _, declared := parent(stack).(*ast.ValueSpec); !declared && !isRegistration(stack) {
@@ -120,7 +123,10 @@ func logs(level string) rule {
 		}
 		r.replace(n, "$slog."+level)
 		formatted := strings.HasSuffix(nameOf(n), "f")
-		if len(call.Args) == 0 || len(call.Args) == 1 && r.isPlain(call.Args[0], formatted) {
+		if len(call.Args) == 0 {
+			return
+		}
+		if len(call.Args) == 1 && r.isPlain(call.Args[0], formatted) {
 			return
 		}
 		text := "$fmt.Sprint("
@@ -151,5 +157,9 @@ func logsAndEnds(name string) rule {
 func (r *rewriter) isPlain(n ast.Expr, format bool) bool {
 	text, constant := r.textOf(n)
 	basic, ok := r.typeOf(n).Underlying().(*types.Basic)
-	return (constant || format || ok && basic.Info()&types.IsString != 0) && !(format && strings.Contains(text, "%"))
+	if format {
+		return !strings.Contains(text, "%")
+	}
+	isString := ok && basic.Info()&types.IsString != 0
+	return constant || isString
 }

@@ -47,7 +47,8 @@ var named = regexp.MustCompile(`\$(\w+)`)
 // formats the result only if the original was gofmt-formatted.
 func (r *rewriter) finish() ([]byte, error) {
 	gone := r.unused()
-	if len(r.edits) == 0 && !slices.Contains(slices.Collect(maps.Values(gone)), true) {
+	removesImports := slices.Contains(slices.Collect(maps.Values(gone)), true)
+	if len(r.edits) == 0 && !removesImports {
 		return r.text, nil
 	}
 	names, added := r.chooseNames(gone)
@@ -87,8 +88,11 @@ func (r *rewriter) unused() map[*ast.ImportSpec]bool {
 		case target != "":
 			count(r.replaced(id), target, lost, used)
 		case found == nil:
-			unknown = unknown || r.info.Defs[id] == nil && id.IsExported() && id.Obj == nil
+			if r.info.Defs[id] == nil && id.IsExported() && id.Obj == nil {
+				unknown = true
+			}
 		case found.Pkg() != nil && found.Pkg() != r.pkg && found.Parent() == found.Pkg().Scope():
+			// The name is declared at the top level of another package, so it comes from a dot import.
 			count(r.replaced(id), found.Pkg().Path(), lost, dotted)
 		}
 	})
@@ -171,12 +175,9 @@ func (r *rewriter) chooseNames(gone map[*ast.ImportSpec]bool) (names map[string]
 			names[key] = name
 			continue
 		}
-		free := slices.IndexFunc(p.names, func(name string) bool { return !taken[name] })
-		name := p.names[max(0, free)]
-		for i := 2; free < 0 && taken[name]; i++ {
-			name = fmt.Sprint(p.names[0], i)
-		}
-		names[key], taken[name] = name, true
+		name := freeImportName(p.names, taken)
+		names[key] = name
+		taken[name] = true
 		line := strconv.Quote(target)
 		if name != path.Base(target) {
 			line = name + " " + line
@@ -184,6 +185,21 @@ func (r *rewriter) chooseNames(gone map[*ast.ImportSpec]bool) (names map[string]
 		added = append(added, line)
 	}
 	return names, added
+}
+
+// freeImportName returns the first candidate that is not taken. If all are taken, it appends a number to the first
+// candidate, as in "tm2".
+func freeImportName(candidates []string, taken map[string]bool) string {
+	for _, name := range candidates {
+		if !taken[name] {
+			return name
+		}
+	}
+	for i := 2; ; i++ {
+		if name := fmt.Sprint(candidates[0], i); !taken[name] {
+			return name
+		}
+	}
 }
 
 // takenNames returns the identifiers that already have a meaning in the file, and so cannot be used as import names.
@@ -283,7 +299,8 @@ func (r *rewriter) isStandard(importLine string) bool {
 func (r *rewriter) addImports(lines []string, standard bool, gone map[*ast.ImportSpec]bool) {
 	var going, goingOther, staying, stayingOther *ast.ImportSpec
 	for _, spec := range r.file.Imports {
-		switch same := r.isStandard(spec.Path.Value) == standard; {
+		same := r.isStandard(spec.Path.Value) == standard
+		switch {
 		case spec.Path.Value == `"C"`:
 		case gone[spec] && same:
 			going = cmp.Or(going, spec)
@@ -348,8 +365,11 @@ func (r *rewriter) removeLines(n ast.Node) {
 		lineEnd = end + i + 1
 	}
 	rest := string(bytes.TrimSpace(r.text[end:lineEnd]))
-	if len(bytes.TrimSpace(r.text[lineStart:start])) > 0 || rest != "" && !strings.HasPrefix(rest, "//") {
-		lineStart, lineEnd = start, end // other code shares the line
+	codeBefore := len(bytes.TrimSpace(r.text[lineStart:start])) > 0
+	codeAfter := rest != "" && !strings.HasPrefix(rest, "//")
+	if codeBefore || codeAfter {
+		// Other code shares the line, so remove only the node and its semicolon.
+		lineStart, lineEnd = start, end
 		if strings.HasPrefix(rest, ";") {
 			lineEnd += bytes.IndexByte(r.text[end:], ';') + 1
 		}

@@ -54,7 +54,9 @@ func New(dir, version string) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, u := &Plan{Dir: dir}, newUniverse(t)
+	p := &Plan{Dir: dir}
+	u := newUniverse(t)
+
 	// changed has an entry for each module that changes, with the driver names that the module must register.
 	changed := map[*module]map[string]bool{}
 	var configured []string
@@ -155,11 +157,12 @@ func (p *Plan) complete(m *module, names map[string]bool, version string) error 
 	case !bytes.Equal(old, file.New) && len(names) > 0:
 		p.Left = append(p.Left, Left{File: file.Name, Line: 1, Do: "stays as it is: see that Open registers the drivers that frameworks open databases with (datasource.Register)"})
 	}
-	get := "go get"
-	for _, part := range []string{"", "/client/gin"} {
-		if part == "" || slices.ContainsFunc(p.Files, func(f File) bool { return bytes.Contains(f.New, []byte(`"`+ownModule+part+`"`)) }) {
-			get += " " + ownModule + part + "@" + version
-		}
+
+	get := "go get " + ownModule + "@" + version
+	const ginModule = ownModule + "/client/gin"
+	importsGin := func(f File) bool { return bytes.Contains(f.New, []byte(`"`+ginModule+`"`)) }
+	if slices.ContainsFunc(p.Files, importsGin) {
+		get += " " + ginModule + "@" + version
 	}
 	commands := []string{get, "go mod tidy", "go vet ./..."}
 	if m.vendored {

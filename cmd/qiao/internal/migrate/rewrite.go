@@ -60,8 +60,9 @@ func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
 	for i, s := range p.sources {
 		files[i] = s.file
 		ast.Inspect(s.file, func(n ast.Node) bool {
-			selector, ok := n.(*ast.SelectorExpr)
-			fallsBack = fallsBack || ok && selector.Sel.Name == "ContextWithFallback"
+			if selector, ok := n.(*ast.SelectorExpr); ok && selector.Sel.Name == "ContextWithFallback" {
+				fallsBack = true
+			}
 			return true
 		})
 	}
@@ -73,9 +74,13 @@ func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
 			drivers: map[string]bool{}, fallsBack: fallsBack, byName: map[string]string{},
 		}
 		for _, spec := range s.file.Imports {
-			if target, err := strconv.Unquote(spec.Path.Value); err == nil && spec.Name != nil {
+			target, err := strconv.Unquote(spec.Path.Value)
+			if err != nil {
+				continue
+			}
+			if spec.Name != nil {
 				r.byName[spec.Name.Name] = target
-			} else if err == nil {
+			} else {
 				r.byName[baseName(target)] = target
 			}
 		}
@@ -83,8 +88,10 @@ func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
 		fallsBack = fallsBack || r.fallsBack
 		done = append(done, r)
 	}
-	for _, r := range done {
-		if fallsBack {
+
+	// One file's ContextWithFallback is enough for the whole package, so the tasks to set it are dropped.
+	if fallsBack {
+		for _, r := range done {
 			r.left = slices.DeleteFunc(r.left, func(l Left) bool { return l.What == ginFallback })
 		}
 	}

@@ -168,13 +168,15 @@ func isGlobalTx(r *rewriter, n ast.Expr, stack []ast.Node) {
 		r.asValue(n)
 		return
 	}
-	before, after := "", ` != ""`
+	before := ""
+	after := ` != ""`
 	switch around := stack[max(0, len(stack)-2)].(type) {
 	case *ast.UnaryExpr: // the only unary operator for a bool is !
 		r.between(around.Pos(), call.Pos(), "")
 		after = ` == ""`
 	case *ast.BinaryExpr:
-		before, after = "(", after+")"
+		before = "("
+		after += ")"
 	}
 	r.replace(n, before+"$xid.FromContext")
 	r.insert(call.End(), after)
@@ -264,22 +266,36 @@ func ginMiddleware(r *rewriter, n ast.Expr, stack []ast.Node) {
 	if r.fallsBack {
 		return
 	}
-	if len(stack) >= 3 {
-		use, isCall := stack[len(stack)-2].(*ast.CallExpr)
-		statement, alone := stack[len(stack)-3].(*ast.ExprStmt)
-		if isCall && alone {
-			if method, ok := use.Fun.(*ast.SelectorExpr); ok && r.typeOf(method.X).String() == "*github.com/gin-gonic/gin.Engine" {
-				r.insert(statement.Pos(), string(r.written(method.X))+".ContextWithFallback = true\n"+r.indent(statement))
-				r.fallsBack = true
-				return
-			}
-		}
+	if statement, router := r.ginRouterOf(stack); router != nil {
+		r.insert(statement.Pos(), string(r.written(router))+".ContextWithFallback = true\n"+r.indent(statement))
+		r.fallsBack = true
+		return
 	}
 	r.leave(n, ginFallback, "set ContextWithFallback of gin's router, or have the handlers pass c.Request.Context() on: a *gin.Context has no transaction otherwise")
 }
 
+// ginRouterOf recognizes a statement such as router.Use(gin.TransactionMiddleware()), where router is a
+// *gin.Engine. stack holds the ancestors of the middleware's name. It returns the statement and the router, or nil
+// for any other code.
+func (r *rewriter) ginRouterOf(stack []ast.Node) (statement *ast.ExprStmt, router ast.Expr) {
+	if len(stack) < 3 {
+		return nil, nil
+	}
+	use, isCall := stack[len(stack)-2].(*ast.CallExpr)
+	statement, isStatement := stack[len(stack)-3].(*ast.ExprStmt)
+	if !isCall || !isStatement {
+		return nil, nil
+	}
+	method, ok := use.Fun.(*ast.SelectorExpr)
+	if !ok || r.typeOf(method.X).String() != "*github.com/gin-gonic/gin.Engine" {
+		return nil, nil
+	}
+	return statement, method.X
+}
+
 // indent returns the indentation of the line on which n starts.
 func (r *rewriter) indent(n ast.Node) string {
-	line := r.text[r.tok.Offset(r.tok.LineStart(r.line(n.Pos()))):r.tok.Offset(n.Pos())]
-	return string(line[:len(line)-len(strings.TrimLeft(string(line), " \t"))])
+	lineStart := r.tok.LineStart(r.line(n.Pos()))
+	prefix := string(r.text[r.tok.Offset(lineStart):r.tok.Offset(n.Pos())])
+	return prefix[:len(prefix)-len(strings.TrimLeft(prefix, " \t"))]
 }

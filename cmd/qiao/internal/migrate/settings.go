@@ -48,14 +48,20 @@ func (t *tree) leftInSettings(names []string) (left []Left, err error) {
 				left = append(left, Left{name, i + 1, "seataDubboFilter", "register the filters of package client/dubbo and name them here: see docs/dubbo.md"})
 			}
 		}
-		var document yaml.Node
+
 		base := path.Base(name)
-		if strings.TrimSuffix(strings.TrimSuffix(base, ".yaml"), ".yml") != "seatago" && !slices.Contains(names, base) || yaml.Unmarshal(text, &document) != nil {
+		stem := strings.TrimSuffix(strings.TrimSuffix(base, ".yaml"), ".yml")
+		if stem != "seatago" && !slices.Contains(names, base) {
+			continue
+		}
+		var document yaml.Node
+		if err := yaml.Unmarshal(text, &document); err != nil {
 			continue
 		}
 		for _, rule := range settingRules {
 			node := find(&document, "seata."+rule.key)
-			if node != nil && node.Kind == yaml.ScalarNode && node.Value != "" && !strings.EqualFold(node.Value, rule.needsNothing) {
+			isSet := node != nil && node.Kind == yaml.ScalarNode && node.Value != ""
+			if isSet && !strings.EqualFold(node.Value, rule.needsNothing) {
 				left = append(left, Left{name, node.Line, rule.key + ": " + node.Value, rule.do})
 			}
 		}
@@ -72,8 +78,10 @@ func find(node *yaml.Node, key string) *yaml.Node {
 		if node.Kind != yaml.MappingNode {
 			return nil
 		}
+		// The Content of a mapping alternates between keys and values.
 		i := 0
-		for ; i < len(node.Content) && node.Content[i].Value != part; i += 2 {
+		for i < len(node.Content) && node.Content[i].Value != part {
+			i += 2
 		}
 		if i+1 >= len(node.Content) {
 			return nil

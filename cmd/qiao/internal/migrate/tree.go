@@ -94,7 +94,7 @@ func readTree(dir string) (*tree, error) {
 		rel = filepath.ToSlash(rel)
 		base := entry.Name()
 		switch {
-		case entry.IsDir() && rel != "." && (base[0] == '.' || base[0] == '_' || base == "testdata" || base == "node_modules" || base == "vendor"):
+		case entry.IsDir() && rel != "." && isSkippedDir(base):
 			return fs.SkipDir
 		case !entry.Type().IsRegular():
 		case base == "go.mod":
@@ -118,6 +118,15 @@ func readTree(dir string) (*tree, error) {
 		}
 	}
 	return t, nil
+}
+
+// isSkippedDir reports whether readTree skips a directory with this base name.
+func isSkippedDir(base string) bool {
+	switch base {
+	case "testdata", "node_modules", "vendor":
+		return true
+	}
+	return base[0] == '.' || base[0] == '_'
 }
 
 func (t *tree) addModule(dir string) error {
@@ -219,25 +228,30 @@ func (t *tree) units() []*unit {
 		u := byKey[key]
 		if u == nil {
 			u = &unit{path: s.importPath()}
-			byKey[key], all = u, append(all, u)
+			byKey[key] = u
+			all = append(all, u)
 		}
 		u.sources = append(u.sources, s)
 	}
+
 	concerned := map[*unit]bool{}
-	paths := map[string]bool{}
-	concerns := func(u *unit) bool {
-		return slices.ContainsFunc(u.sources, func(s *source) bool {
-			return slices.ContainsFunc(s.imports(), func(p string) bool {
-				_, ok := seataPackage(p)
-				return ok || paths[p]
-			}) || bytes.Contains(s.text, []byte(`"seata-`))
-		})
+	paths := map[string]bool{} // import paths of the affected units
+	isAffectedPath := func(importPath string) bool {
+		_, isSeata := seataPackage(importPath)
+		return isSeata || paths[importPath]
 	}
+	isAffectedFile := func(s *source) bool {
+		return slices.ContainsFunc(s.imports(), isAffectedPath) || bytes.Contains(s.text, []byte(`"seata-`))
+	}
+
+	// Each affected unit may make its importers affected too, so repeat until a pass finds no new unit.
 	for again := true; again; {
 		again = false
 		for _, u := range all {
-			if !concerned[u] && concerns(u) {
-				concerned[u], paths[u.path], again = true, true, true
+			if !concerned[u] && slices.ContainsFunc(u.sources, isAffectedFile) {
+				concerned[u] = true
+				paths[u.path] = true
+				again = true
 			}
 		}
 	}

@@ -95,7 +95,11 @@ func (u *universe) source(importPath string) ([]*ast.File, types.Importer) {
 	}
 	var files []*ast.File
 	for _, s := range u.tree.sources {
-		if s.importPath() == importPath && !strings.HasSuffix(s.name, "_test.go") && (len(files) == 0 || files[0].Name.Name == s.file.Name.Name) {
+		if s.importPath() != importPath || strings.HasSuffix(s.name, "_test.go") {
+			continue
+		}
+		// If the directory's files declare different packages, use the package of the first file.
+		if len(files) == 0 || files[0].Name.Name == s.file.Name.Name {
 			files = append(files, s.file)
 		}
 	}

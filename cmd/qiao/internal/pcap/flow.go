@@ -99,17 +99,21 @@ type flow struct {
 	bytes   int       // total payload size of waiting
 }
 
+// add processes one captured segment. Sequence numbers wrap around, so they are compared by the sign of their
+// difference as an int32.
 func (a *assembler) add(s segment) {
 	key := direction{s.from, s.to}
 	f := a.flows[key]
-	if s.syn && (f == nil || f.next != s.seq+1 || f.started) {
-		if f != nil {
-			a.end(f)
-		}
-		f = a.begin(key, s.seq+1)
-		f.syn = true
-	}
 	if s.syn {
+		// A SYN begins a new flow, unless it only repeats the SYN of a flow that has emitted nothing yet.
+		retransmitted := f != nil && f.next == s.seq+1 && !f.started
+		if !retransmitted {
+			if f != nil {
+				a.end(f)
+			}
+			f = a.begin(key, s.seq+1)
+			f.syn = true
+		}
 		s.seq++ // a SYN consumes one sequence number
 	}
 	if f == nil {
@@ -118,15 +122,21 @@ func (a *assembler) add(s segment) {
 		}
 		f = a.begin(key, s.seq)
 	}
+
 	f.at = s.at
-	switch ahead := int32(s.seq - f.next); {
-	case ahead > 0 && len(s.data)+s.cut > 0:
+	payloadSize := len(s.data) + s.cut
+	ahead := int32(s.seq - f.next)
+	switch {
+	case ahead > 0 && payloadSize > 0:
 		a.wait(f, s)
 	case ahead <= 0:
 		a.take(f, s)
 		a.catchUp(f)
 	}
-	if s.rst || s.fin && int32(s.seq+uint32(len(s.data)+s.cut)-f.next) <= 0 {
+
+	// A FIN ends the flow only if the stream has reached the end of the FIN's segment.
+	reachedEnd := int32(s.seq+uint32(payloadSize)-f.next) <= 0
+	if s.rst || (s.fin && reachedEnd) {
 		a.end(f)
 	}
 }
@@ -152,7 +162,7 @@ func (a *assembler) take(f *flow, s segment) {
 	f.next = s.seq + uint32(whole)
 	if missing := whole - max(old, len(s.data)); missing > 0 {
 		f.gap = true
-		f.cut = f.cut + int64(missing)
+		f.cut += int64(missing)
 	}
 }
 
@@ -197,7 +207,7 @@ func (a *assembler) catchUp(f *flow) {
 func (a *assembler) skip(f *flow) {
 	first := f.waiting[0].seq
 	f.gap = true
-	f.cut = f.cut + int64(first-f.next)
+	f.cut += int64(first - f.next)
 	f.next = first
 }
 

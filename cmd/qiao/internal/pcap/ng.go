@@ -113,14 +113,20 @@ func (f *ngFile) describe(body []byte) error {
 		return fmt.Errorf("%w: an interface of %d bytes, after %d others", ErrFormat, len(body), len(f.interfaces))
 	}
 	described := ngInterface{link: uint32(f.order.Uint16(body)), perSecond: 1e6}
+
+	// Each option has a 2-byte code, a 2-byte length, and a value that is padded to a multiple of 4 bytes.
+	const (
+		optionEnd                 = 0
+		optionTimestampResolution = 9 // if_tsresol
+	)
 	for options := body[8:]; len(options) >= 4; {
 		code := f.order.Uint16(options)
 		n := int(f.order.Uint16(options[2:]))
 		padded := (n + 3) &^ 3
-		if code == 0 || len(options) < 4+padded {
+		if code == optionEnd || len(options) < 4+padded {
 			break
 		}
-		if code == 9 && n == 1 { // if_tsresol
+		if code == optionTimestampResolution && n == 1 {
 			described.perSecond = resolution(options[4])
 		}
 		options = options[4+padded:]

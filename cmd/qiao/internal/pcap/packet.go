@@ -114,9 +114,11 @@ func parseIPv4(b []byte) (p internet, ok bool) {
 	if len(b) < 20 {
 		return p, false
 	}
-	header, total := int(b[0]&15)*4, int(binary.BigEndian.Uint16(b[2:]))
+	header := int(b[0]&15) * 4
+	total := int(binary.BigEndian.Uint16(b[2:]))
 	const moreFragmentsOrOffset = 0x3fff
-	if header < 20 || header > len(b) || binary.BigEndian.Uint16(b[6:])&moreFragmentsOrOffset != 0 {
+	isFragment := binary.BigEndian.Uint16(b[6:])&moreFragmentsOrOffset != 0
+	if header < 20 || header > len(b) || isFragment {
 		return p, false
 	}
 	p = internet{
@@ -133,7 +135,14 @@ func parseIPv6(b []byte) (p internet, ok bool) {
 	length := int(binary.BigEndian.Uint16(b[4:]))
 	rest := b[40:]
 	whole := length
-	for p.protocol == 0 || p.protocol == 43 || p.protocol == 60 { // skip option and routing headers
+
+	// Skip the extension headers for options and routing.
+	const (
+		hopByHopOptions    = 0
+		routingHeader      = 43
+		destinationOptions = 60
+	)
+	for p.protocol == hopByHopOptions || p.protocol == routingHeader || p.protocol == destinationOptions {
 		if len(rest) < 8 {
 			return p, false
 		}
@@ -143,7 +152,7 @@ func parseIPv6(b []byte) (p internet, ok bool) {
 		}
 		p.protocol = rest[0]
 		rest = rest[n:]
-		length = length - n
+		length -= n
 	}
 	return p.limit(rest, length, whole == 0)
 }

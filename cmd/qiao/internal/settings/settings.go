@@ -66,7 +66,9 @@ func Watch(ctx context.Context, sources config.Sources, loaded **config.Loaded, 
 	if err := w.follower.Start(ctx); err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("config.centre: %w", err), closeCentre())
 	}
-	*loaded, w.started = w.loaded, w.loaded.Config
+	*loaded = w.loaded
+	w.started = w.loaded.Config
+	// The centre may have changed the log settings, so create the logger again.
 	w.log, err = NewLogger(&w.loaded.Config, &w.level)
 	return w.log, func() { _ = closeCentre() }, err // a close error does not matter at shutdown
 }
@@ -76,7 +78,8 @@ func (w *watcher) applyCentre(settings map[string]string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	sources := w.sources
-	sources.Centre, sources.CentreName = settings, w.follower.Source.String()
+	sources.Centre = settings
+	sources.CentreName = w.follower.Source.String()
 	return w.load(sources)
 }
 

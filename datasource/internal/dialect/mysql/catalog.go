@@ -18,7 +18,10 @@ import (
 func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName, table string) (bool, error) {
 	rows, err := s.Query(ctx, "SHOW CREATE TABLE "+d.QuoteTable(schemaName, table))
 	// Ignore the error. If the table does not exist, the later lookup reports a better one.
-	return err == nil && strings.HasPrefix(dialect.Text(rows[0][1]), "CREATE TEMPORARY"), nil
+	if err != nil {
+		return false, nil
+	}
+	return strings.HasPrefix(dialect.Text(rows[0][1]), "CREATE TEMPORARY"), nil
 }
 
 // Function inspects the stored functions that call may refer to. If a function's body is hidden from the user, it asks
@@ -36,10 +39,11 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 			}
 		}
 		if one.Presumed && !one.Writes {
-			proven, unknown := d.hiddenWrites(ctx, q, scratch, call)
-			f.Suspect = proven || unknown != nil
+			mayWrite, probeErr := d.hiddenWrites(ctx, q, scratch, call)
+			f.Suspect = mayWrite || probeErr != nil
 		}
-		f.Writes, f.Calls = f.Writes || writes || one.Writes, append(f.Calls, calls...)
+		f.Writes = f.Writes || writes || one.Writes
+		f.Calls = append(f.Calls, calls...)
 	}
 	return f, err
 }
@@ -56,18 +60,23 @@ func (d *Dialect) hiddenWrites(ctx context.Context, q meta.Queryer, scratch dial
 	rows, err := q.Query(ctx, `SELECT specific_schema FROM information_schema.parameters
 		WHERE routine_type = 'FUNCTION' AND specific_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND specific_name = ?`,
 		call.Schema, call.Name)
-	if err != nil || len(rows) == 0 { // there is one row for the function's result, and one for each parameter
+	if err != nil {
 		return true, err
 	}
+	if len(rows) == 0 {
+		return true, nil
+	}
 	name := d.QuoteTable(dialect.Text(rows[0][0]), call.Name)
+	// There is one row for the function's result, and one for each parameter.
 	args := strings.Join(slices.Repeat([]string{"NULL"}, len(rows)-1), ", ")
+
 	ctx, cancel := context.WithTimeout(ctx, probeWait)
 	defer cancel()
-	err = scratch(ctx, func(s dialect.Session) (err error) {
-		_, err = s.Exec(ctx, "START TRANSACTION READ ONLY")
-		if err == nil {
-			_, err = s.Query(ctx, "SELECT "+name+"("+args+") FROM DUAL WHERE FALSE")
+	err = scratch(ctx, func(s dialect.Session) error {
+		if _, err := s.Exec(ctx, "START TRANSACTION READ ONLY"); err != nil {
+			return err
 		}
+		_, err := s.Query(ctx, "SELECT "+name+"("+args+") FROM DUAL WHERE FALSE")
 		return err
 	})
 	if sqlerr.ReadOnly(err) {

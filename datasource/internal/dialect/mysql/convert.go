@@ -36,7 +36,7 @@ func convert(table *schema.Table, c schema.Column, v any) any {
 		v = literal.Value
 	}
 	if b, ok := v.(bool); ok {
-		v = map[bool]int64{true: 1}[b]
+		v = boolToInt(b)
 	}
 	switch base := baseType(c); base {
 	case "tinyint", "smallint", "mediumint", "int", "bigint", "decimal", "float", "double", "year":
@@ -62,6 +62,7 @@ func convert(table *schema.Table, c schema.Column, v any) any {
 	return convertString(table, c, v)
 }
 
+// convertNumber predicts the stored value of a numeric or YEAR column. Its result is like that of predictValue.
 func convertNumber(c schema.Column, v any) any {
 	text := strings.Trim(dialect.Text(v), " ")
 	base := baseType(c)
@@ -71,22 +72,29 @@ func convertNumber(c schema.Column, v any) any {
 	exact, _ := new(big.Rat).SetString(text)
 	f, _ := exact.Float64()
 	_, scale := sizes(c)
-	switch _, double := v.(float64); {
-	case base == "float", base == "double":
-		if unit := math.Pow10(scale); strings.Contains(c.DatabaseType, ",") {
+
+	if base == "float" || base == "double" {
+		if strings.Contains(c.DatabaseType, ",") { // a type such as DOUBLE(10,2) rounds the fraction to its scale
+			unit := math.Pow10(scale)
 			f = math.Floor(f) + math.RoundToEven((f-math.Floor(f))*unit)/unit
 		}
 		return f
+	}
+
+	_, isFloat := v.(float64)
+	floatToInteger := isFloat && base != "decimal"
+	switch {
 	case base == "year" && (f < 1901 || !exact.IsInt()) && v != int64(0):
 		// a two-digit year means different years as a text and as a number
 		return nil
-	case base != "decimal" && double && math.Abs(f) >= 1<<53:
+	case floatToInteger && math.Abs(f) >= 1<<53: // from here on, a float64 cannot represent every integer
 		return nil
-	case base != "decimal" && double && !exact.IsInt(): // a half is rounded to even, unless the driver sends it as text
+	case floatToInteger && !exact.IsInt(): // a half is rounded to even, unless the driver sends it as text
 		return cast{sql: "CAST(ROUND(?) AS SIGNED)", arg: v, uses: 1}
 	}
+
 	text = exact.FloatString(scale)
-	if strings.Trim(text, "-0.") == "" {
+	if strings.Trim(text, "-0.") == "" { // zero has no sign
 		return strings.TrimPrefix(text, "-")
 	}
 	return text
@@ -114,7 +122,8 @@ func convertTemporal(c schema.Column, v any) any {
 
 // convertString predicts the stored value of a text or binary column. Its result is like that of predictValue.
 func convertString(table *schema.Table, c schema.Column, v any) any {
-	text, base := dialect.Text(v), baseType(c)
+	text := dialect.Text(v)
+	base := baseType(c)
 	length, _ := sizes(c)
 	switch v.(type) {
 	case time.Time:
@@ -123,7 +132,9 @@ func convertString(table *schema.Table, c schema.Column, v any) any {
 		}
 		return cast{sql: "CONCAT(?)", arg: v, uses: 1}
 	case float64: // the server writes exponents differently, and rounds to fit the column
-		if strings.ContainsAny(text, "eIN") || text == "-0" || length > 0 && len(text) > length {
+		hasSpecialForm := strings.ContainsAny(text, "eIN") || text == "-0" // an exponent, Inf, NaN or negative zero
+		tooLong := length > 0 && len(text) > length
+		if hasSpecialForm || tooLong {
 			return nil
 		}
 	case []byte: // a driver may send the value as bytes, which the server does not convert to the column's character set
@@ -173,7 +184,9 @@ func convertMembers(c schema.Column, v any) any {
 	switch v := v.(type) {
 	case string, []byte:
 	case int64:
-		if baseType(c) == "set" || !c.CaseInsensitive || v < 1 || v > int64(len(members)) {
+		// A number selects an ENUM's member by its position. members is in lower case, so the column must ignore case.
+		inRange := v >= 1 && v <= int64(len(members))
+		if baseType(c) == "set" || !c.CaseInsensitive || !inRange {
 			return nil
 		}
 		given[0] = members[v-1]
@@ -186,8 +199,13 @@ func convertMembers(c schema.Column, v any) any {
 		}
 		given = strings.Split(given[0], ",")
 	}
+
+	// A SET stores its members in the order of their declaration. Unknown members sort first.
 	slices.SortFunc(given, func(a, b string) int { return position(a) - position(b) })
-	if position(given[0]) < 0 || len(slices.CompactFunc(slices.Clone(given), strings.EqualFold)) < len(given) {
+	if position(given[0]) < 0 {
+		return nil
+	}
+	if distinct := slices.CompactFunc(slices.Clone(given), strings.EqualFold); len(distinct) < len(given) {
 		return nil
 	}
 	return strings.Join(given, ",")
@@ -212,11 +230,22 @@ func convertBits(c schema.Column, v any) any {
 
 // baseType returns the column's type without sizes and attributes: "decimal" for "decimal(10,2) unsigned".
 func baseType(c schema.Column) string {
-	return c.DatabaseType[:strings.IndexAny(c.DatabaseType+" ", "( ")]
+	if end := strings.IndexAny(c.DatabaseType, "( "); end >= 0 {
+		return c.DatabaseType[:end]
+	}
+	return c.DatabaseType
 }
 
 // sizes returns the numbers in the column's type: 10 and 2 for "decimal(10,2)".
 func sizes(c schema.Column) (length, scale int) { return dialect.TypeSizes(c.DatabaseType) }
+
+// boolToInt returns the number that MySQL stores for a boolean.
+func boolToInt(b bool) int64 {
+	if b {
+		return 1
+	}
+	return 0
+}
 
 func isASCII(text string) bool {
 	return !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII })

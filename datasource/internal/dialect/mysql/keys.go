@@ -24,9 +24,10 @@ func (*Dialect) GeneratedKeys(ctx context.Context, s dialect.Session, reported i
 		return 0, 0, errors.New("the database generated none")
 	}
 	increment, err := dialect.QueryText(ctx, s, "SELECT @@auto_increment_increment")
-	if err == nil {
-		step, err = dialect.Int(increment)
+	if err != nil {
+		return reported, 0, err
 	}
+	step, err = dialect.Int(increment)
 	return reported, step, err
 }
 

@@ -79,36 +79,46 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 		return "", errors.New("the data source names no database: put it behind the address, …)/database")
 	}
 	d.foldsNames = dialect.Text(rows[0][0]) != "0"
-	d.caps.CatalogSnapshots = !strings.Contains(dialect.Text(rows[0][2]), "MariaDB")
-	d.caps.InsertReturns = insertReturns.MatchString(dialect.Text(rows[0][2]))
+	d.probeCapabilities(ctx, s, dialect.Text(rows[0][2]))
+	return resourceID, nil
+}
+
+// probeCapabilities sets the capabilities that depend on the server's variant. version is the result of VERSION().
+//
+// A server that lacks a feature does not know the feature's variable. The errors of the queries can be ignored
+// here, because the caller's dialect.ProbeSession reports the transient ones.
+func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, version string) {
+	d.caps.CatalogSnapshots = !strings.Contains(version, "MariaDB")
+	d.caps.InsertReturns = insertReturns.MatchString(version)
 
 	// Pipelining is unsafe on Galera: a node may abort a transaction between two statements of one text, report
 	// nothing, and run the rest.
-	//
-	// Servers without these features do not know the variables below. The errors can be ignored here, because the
-	// caller's dialect.ProbeSession reports the transient ones.
-	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
-	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
-	d.caps.Pipelining = galera != "1"
-	d.caps.ReplaceKeepsReferences = native == "0"
-	d.caps.XA = galera != "1"
-	// This includes a group with a single primary, because a new primary may accept writes while it still applies the
-	// former primary's writes.
+	wsrepOn, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
+	isGalera := wsrepOn == "1"
+	d.caps.Pipelining = !isGalera
+	d.caps.XA = !isGalera
+
+	// MySQL 9.6.0 runs cascades in the SQL layer instead of in InnoDB. It can crash in a cascade after a UNION lookup
+	// on the referring table.
+	nativeForeignKeys, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
+	cascadesInSQLLayer := nativeForeignKeys == "0"
+	d.caps.UnionLookups = !cascadesInSQLLayer
+	d.caps.CountsCascades = cascadesInSQLLayer
+	d.caps.ReplaceKeepsReferences = cascadesInSQLLayer
+
+	// Savepoints may hide aborts in every replication group. This includes a group with a single primary, because a new
+	// primary may accept writes while it still applies the former primary's writes.
 	group, _ := dialect.QueryText(ctx, s, "SELECT @@group_replication_group_name")
 	d.caps.SavepointsHideAborts = group != ""
+
 	// Proxies recognize exactly this spelling, and reply with their own name.
 	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1")
-	imitation := dialect.ImitatesMySQL(product + dialect.Text(rows[0][2]))
+	imitation := dialect.ImitatesMySQL(product + version)
 	d.caps.OneTrip = d.caps.Pipelining && !imitation
 	d.caps.CountChecks = d.caps.OneTrip
 	if !imitation { // An imitation may accept a setting, and then fail later statements because of it.
 		d.probeTimeLimits(ctx, s)
 	}
-	// MySQL 9.6.0 runs cascades in the SQL layer instead of in InnoDB. It can crash in a cascade after a UNION lookup
-	// on the referring table.
-	d.caps.UnionLookups = native != "0"
-	d.caps.CountsCascades = native == "0"
-	return resourceID, nil
 }
 
 func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {

@@ -28,11 +28,12 @@ func (d *Dialect) SessionSetup(synced bool) string {
 // then skip the row, or report it as dirty.
 func (d *Dialect) probeSync(ctx context.Context, s dialect.Session) {
 	const consistency = "@@group_replication_consistency"
-	for _, setting := range []string{
+	settings := []string{
 		"wsrep_sync_wait = @@wsrep_sync_wait | 7",
 		"group_replication_consistency = IF(" + consistency + " IN ('EVENTUAL', 'BEFORE_ON_PRIMARY_FAILOVER'), " +
 			"IF(@@group_replication_single_primary_mode, 'BEFORE_ON_PRIMARY_FAILOVER', 'BEFORE'), " + consistency + ")",
-	} {
+	}
+	for _, setting := range settings {
 		if _, err := s.Exec(ctx, "SET "+setting); err == nil {
 			d.syncSettings += ", " + setting
 		}
@@ -60,7 +61,8 @@ func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 //
 // The level is left unchanged if the server writes a statement-based binary log, which does not allow READ COMMITTED.
 func (d *Dialect) probeIsolation(ctx context.Context, s dialect.Session) {
-	if allowed, _ := dialect.QueryText(ctx, s, "SELECT NOT @@log_bin OR @@binlog_format <> 'STATEMENT'"); allowed != "1" {
+	allowed, _ := dialect.QueryText(ctx, s, "SELECT NOT @@log_bin OR @@binlog_format <> 'STATEMENT'")
+	if allowed != "1" {
 		return
 	}
 	for _, variable := range []string{"transaction_isolation", "tx_isolation"} {

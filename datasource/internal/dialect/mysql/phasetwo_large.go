@@ -57,18 +57,23 @@ func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.State
 	if size <= d.maxPayload() {
 		return st, nil, nil
 	}
+
+	// Copy the statement's text, and replace the placeholder of each long argument with a variable.
 	var text strings.Builder
 	var args []any
-	next := 0
-	quoted := false
+	nextArg := 0
+	inQuotedName := false
 	for _, b := range []byte(st.SQL) {
-		quoted = quoted != (b == '`')
-		if quoted || b != '?' {
+		if b == '`' {
+			inQuotedName = !inQuotedName
+		}
+		if inQuotedName || b != '?' {
 			text.WriteByte(b)
 			continue
 		}
-		arg, variable := st.Args[next], "@qiao_"+strconv.Itoa(next)
-		next++
+		arg := st.Args[nextArg]
+		variable := "@qiao_" + strconv.Itoa(nextArg)
+		nextArg++
 		if image.Size(arg) < stagedSize {
 			args = append(args, arg)
 			text.WriteByte('?')
@@ -97,8 +102,11 @@ func (d *Dialect) upload(ctx context.Context, s dialect.Session, variable string
 	}
 	// Check the length, because CONCAT silently returns NULL if its result is too long.
 	length, err := dialect.QueryText(ctx, s, "SELECT LENGTH("+variable+")")
-	if err == nil && length != strconv.Itoa(len(value)) {
+	if err != nil {
+		return err
+	}
+	if length != strconv.Itoa(len(value)) {
 		return fmt.Errorf("the server does not take a value of %d bytes: raise max_allowed_packet", len(value))
 	}
-	return err
+	return nil
 }

@@ -21,11 +21,7 @@ type undoTable struct {
 }
 
 func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect.UndoTable, error) {
-	packet, err := dialect.QueryText(ctx, s, "SELECT @@max_allowed_packet")
-	if err == nil {
-		d.maxPacket, err = strconv.Atoi(packet)
-	}
-	if err != nil {
+	if err := d.readMaxPacket(ctx, s); err != nil {
 		return nil, fmt.Errorf("ask for the largest packet: %w", err)
 	}
 	id, err := dialect.QueryText(ctx, s, "SELECT column_name FROM information_schema.columns "+
@@ -35,6 +31,16 @@ func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect
 		id = d.Quote(id)
 	}
 	return undoTable{d.maxPayload(), id}, err
+}
+
+// readMaxPacket sets d.maxPacket to the server's max_allowed_packet.
+func (d *Dialect) readMaxPacket(ctx context.Context, s dialect.Session) error {
+	packet, err := dialect.QueryText(ctx, s, "SELECT @@max_allowed_packet")
+	if err != nil {
+		return err
+	}
+	d.maxPacket, err = strconv.Atoi(packet)
+	return err
 }
 
 // maxPayload returns how many bytes of arguments certainly fit into a packet. It is less than half of the packet,

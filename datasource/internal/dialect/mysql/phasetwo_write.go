@@ -62,8 +62,12 @@ func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Ta
 func hasInvalidEnum(table *schema.Table, rows []image.Row) bool {
 	return slices.ContainsFunc(slices.Concat(rows...), func(f image.Field) bool {
 		c, _ := table.Column(f.Name)
-		values, enum := strings.CutPrefix(c.DatabaseType, "enum(")
-		return enum && f.Value == "" && !strings.Contains(","+strings.TrimSuffix(values, ")")+",", ",'',")
+		members, isEnum := strings.CutPrefix(c.DatabaseType, "enum(")
+		if !isEnum || f.Value != "" {
+			return false
+		}
+		hasEmptyMember := strings.Contains(","+strings.TrimSuffix(members, ")")+",", ",'',")
+		return !hasEmptyMember
 	})
 }
 
@@ -71,7 +75,8 @@ func hasInvalidEnum(table *schema.Table, rows []image.Row) bool {
 // search would cost too much. That applies to keys from another database, keys to non-unique columns, and all keys in a
 // database with many tables.
 func mayOverlook(ctx context.Context, s dialect.Session, table *schema.Table, key schema.Reference) (bool, error) {
-	if key.Schema != "" || slices.ContainsFunc(key.To, func(c string) bool { return !table.IsKey(c) && !table.IsUnique(c) }) {
+	isNotUnique := func(column string) bool { return !table.IsKey(column) && !table.IsUnique(column) }
+	if key.Schema != "" || slices.ContainsFunc(key.To, isNotUnique) {
 		return true, nil
 	}
 	tables, err := s.Query(ctx, "SHOW TABLES")

@@ -20,28 +20,37 @@ const castsPerQuery = 500
 // PredictRows implements dialect.RowPredictor. It converts most values itself, and asks the server to convert the
 // values whose syntax or rounding depends on the session.
 func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *schema.Table, columns []schema.Column, rows [][]any) (strict bool, err error) {
+	// pending points to the values that the server must compute. Two of the session's settings are read in the same
+	// query.
 	var mode, charset any = cast{sql: "@@sql_mode"}, cast{sql: "@@character_set_client"}
-	open := []*any{&mode, &charset}
+	pending := []*any{&mode, &charset}
 	ascii := true
 	for _, row := range rows {
 		for i, c := range columns {
-			if base := baseType(c); row[i] == nil && !c.Nullable && base == "enum" {
-				row[i] = int64(1) // the implicit default of a NOT NULL ENUM is its first member
-			} else if row[i] == nil && (c.Nullable || base != "timestamp") { // a NOT NULL TIMESTAMP may replace NULL with the current time
-				continue
+			if row[i] == nil {
+				switch base := baseType(c); {
+				case !c.Nullable && base == "enum":
+					row[i] = int64(1) // the implicit default of a NOT NULL ENUM is its first member
+				case !c.Nullable && base == "timestamp":
+					// The column may replace NULL with the current time, so the value is refused below.
+				default:
+					continue
+				}
 			}
 			ascii = ascii && (image.IsBinary(c) || isASCII(dialect.Text(row[i])))
 			row[i] = convert(table, c, row[i])
 			if row[i] == nil {
 				return false, unpredictable(table, c.Name)
 			}
-			if k, ok := row[i].(cast); ok {
-				k.column = c.Name
-				row[i], open = k, append(open, &row[i])
+			if conversion, ok := row[i].(cast); ok {
+				conversion.column = c.Name
+				row[i] = conversion
+				pending = append(pending, &row[i])
 			}
 		}
 	}
-	for chunk := range slices.Chunk(open, castsPerQuery) {
+
+	for chunk := range slices.Chunk(pending, castsPerQuery) {
 		if err := d.resolve(ctx, s, table, chunk); err != nil {
 			return false, err
 		}
@@ -105,20 +114,25 @@ func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect
 		}
 	}
 	unicode, err := dialect.QueryText(ctx, s, "SELECT @@character_set_results = 'utf8mb4'")
-	if err == nil && unicode != "1" {
-		err = refuse("a session whose character set may change the result")
+	if err != nil {
+		return rows, err
 	}
-	return rows, err
+	if unicode != "1" {
+		return rows, refuse("a session whose character set may change the result")
+	}
+	return rows, nil
 }
 
 // Adjusted implements dialect.RowPredictor. It ignores notes, which only concern rounding and trailing spaces, unless
 // there are so many that the server may have dropped a warning.
 func (*Dialect) Adjusted(ctx context.Context, s dialect.Session) (string, error) {
-	const keptWarnings = 64 // the smallest default of max_error_count
-	const valuesDeprecated = "1287"
+	const keptWarnings = 64         // the smallest default of max_error_count
+	const valuesDeprecated = "1287" // the code of the warning that VALUES() is deprecated
 	rows, err := s.Query(ctx, "SHOW WARNINGS LIMIT 65535")
+	mayBeIncomplete := len(rows) >= keptWarnings
 	for _, row := range rows {
-		if dialect.Text(row[0]) != "Note" && dialect.Text(row[1]) != valuesDeprecated || len(rows) >= keptWarnings {
+		harmless := dialect.Text(row[0]) == "Note" || dialect.Text(row[1]) == valuesDeprecated
+		if !harmless || mayBeIncomplete {
 			return "warning " + dialect.Text(row[1]) + ": " + dialect.Text(row[2]), nil
 		}
 	}

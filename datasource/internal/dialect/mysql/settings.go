@@ -62,7 +62,7 @@ func (*Dialect) ForeignKeysAct(context.Context, dialect.Session) (bool, error) {
 
 func (*Dialect) ScriptArgs(ctx context.Context, s dialect.Session, withArgs bool) (bool, error) {
 	query := "DO 0; DO 0"
-	args := []any(nil)
+	var args []any
 	if withArgs {
 		query = "DO 0; DO ?"
 		args = []any{int64(0)}

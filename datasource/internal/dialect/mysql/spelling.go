@@ -14,7 +14,7 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	value := dialect.Plain(given)
 	switch v := value.(type) {
 	case bool:
-		value = map[bool]int64{true: 1}[v]
+		value = boolToInt(v)
 	case time.Time: // the driver chooses the time zone
 		return nil, false
 	}
@@ -78,7 +78,11 @@ func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statemen
 		for _, member := range membersOf(c) {
 			args = append(args, strings.ReplaceAll(member, "''", "'"))
 		}
-		expression = map[string]string{"enum": "ELT", "set": "MAKE_SET"}[base] + "(?" + strings.Repeat(", ?", len(args)-1) + ")"
+		function := "ELT"
+		if base == "set" {
+			function = "MAKE_SET"
+		}
+		expression = function + "(?" + strings.Repeat(", ?", len(args)-1) + ")"
 	default:
 		expression = strings.Replace(image.SelectArgument(d.ID(), c), "?", "CONCAT(?)", 1)
 	}

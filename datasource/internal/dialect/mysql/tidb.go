@@ -24,7 +24,8 @@ func (*Dialect) CheckSharedLocks(ctx context.Context, s dialect.Session) error {
 		return nil
 	}
 	for _, row := range rows {
-		if value := dialect.Text(row[1]); dialect.Text(row[0]) == promotion && (value == "ON" || value == "1") {
+		name, value := dialect.Text(row[0]), dialect.Text(row[1])
+		if name == promotion && (value == "ON" || value == "1") {
 			return nil
 		}
 	}

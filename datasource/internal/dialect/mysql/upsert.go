@@ -32,7 +32,7 @@ func (d *Dialect) FailUnless(qualifier string, table *schema.Table, keys [][]any
 	// Without keys, no row is expected. The condition is then always false, but must not be a constant. The server
 	// would evaluate a constant, and fail, even if no row conflicts.
 	known := "LENGTH(" + column + ") < 0"
-	args := []any(nil)
+	var args []any
 	if len(keys) > 0 {
 		known, args = d.WhereKeys(qualifier, table, keys)
 	}

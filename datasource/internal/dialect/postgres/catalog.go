@@ -25,8 +25,8 @@ func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch,
 	for _, one := range stored {
 		writes, calls := sqlparse.Body(schema.PostgreSQL, one.Body)
 		body := sqlparse.ProceduralOf(one.Body)
-		f.Writes = f.Writes || one.Writes || writes && !body.OnlyExecutes
-		f.Dynamic = f.Dynamic || writes && body.OnlyExecutes
+		f.Writes = f.Writes || one.Writes || (writes && !body.OnlyExecutes)
+		f.Dynamic = f.Dynamic || (writes && body.OnlyExecutes)
 		f.Catches = f.Catches || body.Catches
 		f.Calls = append(f.Calls, calls...)
 		f.Sets = f.Sets || f.Dynamic || setStatement.MatchString(one.Body)

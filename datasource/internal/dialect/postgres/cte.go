@@ -23,11 +23,13 @@ const (
 // version of each updated row. The old version's xmax identifies the transaction that replaced it, which shows whether
 // it is the right before image.
 func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect.CTE {
-	var with []string
+	var with []string // the queries of the new WITH clause
+	// selects holds the operands of the outer UNION. The first returns the main query's rows, with an empty report
+	// unless that query writes.
 	selects := []string{"SELECT m.*, '', NULL, NULL, NULL, NULL, NULL FROM " + mainQuery + " AS m"}
 	extra := reportColumns
-	number := 0
-	visible := -1
+	number := 0   // counts the queries that write, and so is an index into tables
+	visible := -1 // the number of the main query, if it writes
 	for i, q := range statement.Queries {
 		main := i == len(statement.Queries)-1
 		if q.Changes == nil {
@@ -37,6 +39,7 @@ func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect
 			with = append(with, q.Text)
 			continue
 		}
+
 		w := writer{q, tables[number]}
 		name := mainQuery
 		if !main {
@@ -46,15 +49,21 @@ func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect
 		report := w.report(number) + " FROM " + name + " AS m" + w.joinOld()
 		with = append(with, name+" AS ("+q.Changes[0].Head+strings.Join(added, ", ")+")")
 		if main {
-			extra, visible, selects[0] = extra+len(added), number, "SELECT m.*, "+report
+			extra += len(added)
+			visible = number
+			selects[0] = "SELECT m.*, " + report
 			break
 		}
+
 		if q.Changes[0].Returns {
+			// Other queries may read this query by its original name. They must not see the added columns.
 			with = append(with, q.Name+" AS (SELECT "+strings.Join(w.results(), ", ")+" FROM "+name+")")
 		}
+		// p fills the main query's columns with NULLs, because all operands of the UNION need the same columns.
 		selects = append(selects, "SELECT p.*, "+report+" LEFT JOIN (SELECT * FROM "+mainQuery+" WHERE false) AS p ON true")
 		number++
 	}
+
 	text := "WITH "
 	if statement.Recursive {
 		text += "RECURSIVE "
@@ -77,8 +86,10 @@ func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.Ch
 	table := tables[number]
 	changed := dialect.ChangedRow{Visible: number == visible, Table: number, OID: dialect.Text(report[2])}
 	row, err := image.FromJSON(table, image.Columns(table), dialect.Text(report[3]))
+	if err != nil {
+		return changed, err
+	}
 	switch action := dialect.Text(report[1]); {
-	case err != nil:
 	case action == "INSERT":
 		changed.Kind = sqlparse.Insert
 		changed.After = row
@@ -104,7 +115,15 @@ type writer struct {
 // added returns the result columns that AT adds to the query.
 func (c writer) added() []string {
 	q := schema.PostgreSQL.Quote(c.Changes[0].Qualifier())
-	action := map[sqlparse.Kind]string{sqlparse.Insert: "'INSERT'", sqlparse.Update: "'UPDATE'", sqlparse.Delete: "'DELETE'"}[c.Changes[0].Kind]
+	var action string // an SQL expression for the kind of change to a row
+	switch c.Changes[0].Kind {
+	case sqlparse.Insert:
+		action = "'INSERT'"
+	case sqlparse.Update:
+		action = "'UPDATE'"
+	case sqlparse.Delete:
+		action = "'DELETE'"
+	}
 	switch {
 	case c.Merges:
 		action = "merge_action()"

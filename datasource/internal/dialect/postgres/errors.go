@@ -27,10 +27,11 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 	}
 	state := sqlerr.SQLState(err)
 	message := err.Error()
-	if state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57P") {
-		// the excluded classes end the session
+	endsSession := strings.HasPrefix(state, "08") || strings.HasPrefix(state, "57P")
+	if state != "" && !endsSession {
 		class = dialect.Recoverable
 	}
+
 	// SafeToRetry alone is not enough, because pgx also reports it for a connection that broke while waiting for the
 	// response. driver.ErrBadConn proves nothing either: lib/pq returns it for a COMMIT that got no response.
 	unsent := pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed)

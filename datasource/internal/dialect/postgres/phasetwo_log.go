@@ -69,8 +69,11 @@ func (t undoTable) Purge(where string, limit int) string {
 
 func (t undoTable) MissingPrivileges(ctx context.Context, q meta.Queryer) ([]schema.Hazard, error) {
 	missing, err := meta.Rights(ctx, q, schema.PostgreSQL, t.schema, "undo_log")
-	if err != nil || len(missing) > 0 {
+	if err != nil {
 		return missing, err
+	}
+	if len(missing) > 0 {
+		return missing, nil
 	}
 	return meta.Sequences(ctx, q, t.quoted)
 }

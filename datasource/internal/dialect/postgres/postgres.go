@@ -70,8 +70,9 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	d.caps.ReturnsOld = version >= 18
 	// Turn pipelining off behind Pgpool-II, which routes the statements of a batch to different servers and may then
 	// hang. Only Pgpool-II accepts this command.
-	_, unknown := s.Exec(ctx, "SHOW pool_version")
-	d.caps.Pipelining = unknown != nil
+	_, showErr := s.Exec(ctx, "SHOW pool_version")
+	behindPgpool := showErr == nil
+	d.caps.Pipelining = !behindPgpool
 	d.caps.CountChecks = d.caps.Pipelining
 	return resourceID, nil
 }

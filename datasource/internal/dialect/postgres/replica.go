@@ -12,8 +12,11 @@ var _ dialect.ReplicaDetector = (*Dialect)(nil)
 func (*Dialect) IsReplica(ctx context.Context, s dialect.Session) (bool, error) {
 	// Every transaction on a standby is read-only, so one query usually identifies the primary.
 	readOnly, err := dialect.QueryText(ctx, s, "SHOW transaction_read_only")
-	if err != nil || readOnly == "off" {
+	if err != nil {
 		return false, err
+	}
+	if readOnly == "off" {
+		return false, nil
 	}
 	version, err := dialect.QueryText(ctx, s, "SHOW server_version_num")
 	if err != nil {

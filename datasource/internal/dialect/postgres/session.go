@@ -70,7 +70,8 @@ func (*Dialect) TableSettings(ctx context.Context, s dialect.Session, table *sch
 	list := make([]string, len(table.Settings))
 	args := make([]any, len(table.Settings))
 	for i, name := range table.Settings {
-		list[i], args[i] = fmt.Sprintf("current_setting($%d, true)", i+1), name
+		list[i] = fmt.Sprintf("current_setting($%d, true)", i+1)
+		args[i] = name
 	}
 	rows, err := s.Query(ctx, "SELECT "+strings.Join(list, ", "), args...)
 	if err != nil {
@@ -88,27 +89,34 @@ func (*Dialect) TableSettings(ctx context.Context, s dialect.Session, table *sch
 // Switch implements dialect.SessionSwitcher. It changes all settings in one query, and relies on the select list being
 // evaluated from left to right.
 func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, from, to map[string]string) (string, error) {
-	value := func(settings map[string]string, name string) any {
+	valueIn := func(settings map[string]string, name string) any {
 		if v, ok := settings[name]; ok {
 			return v
-		} else if v, ok := d.own.settings[name]; ok {
+		}
+		if v, ok := d.own.settings[name]; ok {
 			return v
 		}
 		return nil // NULL resets the setting
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
 	slices.Sort(names)
+
 	var list []string
 	var args []any
 	for _, name := range slices.Compact(names) {
-		switch v, n := value(to, name), len(args)+1; {
-		case v == value(from, name):
-		case name == "role" && v != "none":
+		wanted := valueIn(to, name)
+		if wanted == valueIn(from, name) {
+			continue
+		}
+		n := len(args) + 1 // the number of the next placeholder
+		if name == "role" && wanted != "none" {
+			// If the user may not assume the wanted role, fall back to the role of AT's internal connections.
 			list = append(list, fmt.Sprintf(`set_config('role', COALESCE((SELECT rolname::text FROM pg_catalog.pg_roles
 				WHERE rolname = $%d::text AND pg_has_role(session_user, oid, '%s')), $%d), true)`, n, d.own.maySetRole, n+1))
-			args = append(args, v, d.own.settings[name])
-		default:
-			list, args = append(list, fmt.Sprintf("set_config($%d, $%d, true)", n, n+1)), append(args, name, v)
+			args = append(args, wanted, d.own.settings[name])
+		} else {
+			list = append(list, fmt.Sprintf("set_config($%d, $%d, true)", n, n+1))
+			args = append(args, name, wanted)
 		}
 	}
 	if len(list) == 0 {

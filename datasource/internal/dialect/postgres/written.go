@@ -34,8 +34,12 @@ func (*Dialect) WrittenTables(ctx context.Context, s dialect.Session) (map[diale
 		if err := cmp.Or(allErr, insertedErr); err != nil {
 			return nil, err
 		}
-		name := func(at int) string { return schema.FullName(dialect.Text(row[at]), dialect.Text(row[at+1])) }
-		written[dialect.WrittenTable{Name: name(0), Root: name(2)}] = dialect.Writes{Rows: int(all), Inserted: int(inserted)}
+		// Each table is named by two adjacent columns, its schema and its name.
+		nameAt := func(column int) string {
+			return schema.FullName(dialect.Text(row[column]), dialect.Text(row[column+1]))
+		}
+		table := dialect.WrittenTable{Name: nameAt(0), Root: nameAt(2)}
+		written[table] = dialect.Writes{Rows: int(all), Inserted: int(inserted)}
 	}
 	return written, nil
 }

@@ -65,14 +65,23 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		path = resolved
 	}
-	rows, err := s.Query(ctx, "SELECT id FROM qiao_resource")
-	if err == nil && (len(rows) != 1 || dialect.Text(rows[0][0]) == "") {
-		err = fmt.Errorf("the table qiao_resource has %d rows, want one with an id", len(rows))
-	}
+	id, err := readStoredID(ctx, s)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w; %s", dialect.ErrNoUndoTable, err, dialect.CreateTables)
 	}
-	return "jdbc:sqlite:" + escapeID.Replace(filepath.ToSlash(path)) + "?id=" + dialect.Text(rows[0][0]), nil
+	return "jdbc:sqlite:" + escapeID.Replace(filepath.ToSlash(path)) + "?id=" + id, nil
+}
+
+// readStoredID returns the database's ID from the table qiao_resource, which must have exactly one row.
+func readStoredID(ctx context.Context, s dialect.Session) (string, error) {
+	rows, err := s.Query(ctx, "SELECT id FROM qiao_resource")
+	if err != nil {
+		return "", err
+	}
+	if len(rows) != 1 || dialect.Text(rows[0][0]) == "" {
+		return "", fmt.Errorf("the table qiao_resource has %d rows, want one with an id", len(rows))
+	}
+	return dialect.Text(rows[0][0]), nil
 }
 
 func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {

@@ -40,15 +40,7 @@ func (d *Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values
 	columns := dialect.Referrer(parent, key).Columns
 	equal := make([]string, len(columns))
 	for i, c := range columns {
-		collation := "BINARY"
-		for _, unique := range parent.Unique {
-			for _, u := range unique.Columns {
-				if strings.EqualFold(u.Name, key.To[i]) && u.Collation != "" {
-					collation = u.Collation
-				}
-			}
-		}
-		equal[i] = d.Quote(c.Name) + " = ? COLLATE " + collation
+		equal[i] = d.Quote(c.Name) + " = ? COLLATE " + uniqueCollation(parent, key.To[i])
 	}
 	var args []any
 	for _, row := range values {
@@ -58,6 +50,19 @@ func (d *Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values
 	}
 	one := "(" + strings.Join(equal, " AND ") + ")"
 	return one + strings.Repeat(" OR "+one, len(values)-1), args
+}
+
+// uniqueCollation returns the collation that the table's unique indexes have for a column. The default is BINARY.
+func uniqueCollation(table *schema.Table, column string) string {
+	collation := "BINARY"
+	for _, index := range table.Unique {
+		for _, c := range index.Columns {
+			if strings.EqualFold(c.Name, column) && c.Collation != "" {
+				collation = c.Collation
+			}
+		}
+	}
+	return collation
 }
 
 // SelectList returns the select list that reads the columns for an image. If the driver converts texts that look like

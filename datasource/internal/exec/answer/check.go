@@ -85,25 +85,31 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 			return a.undecided(ctx, d, reason)
 		}
 	}
+
 	read := reader{a.tx, d.step, afterStatement}
 	seen := a.seenSince(ctx, d, how)
 	if how == afterEnd {
 		read.stage = afterTransaction
-	} else if d.step.Unlocked && a.conn.LocksGaps(ctx) { // The query has avoided gap locks. A search in its transaction would take one, so read as before the statement, without locks.
+	} else if d.step.Unlocked && a.conn.LocksGaps(ctx) {
+		// The query has avoided gap locks. A search in its transaction would take one, so read as before the statement,
+		// without locks.
 		read.stage = beforeStatement
 	}
-	for waited := false; ; {
+
+	waited := false
+	for {
+		// Ask the coordinator, and wait if another transaction holds a row.
 		w, err := a.askFor(ctx, d, read)
 		if err != nil {
 			return err
 		}
-		if w.holder() != nil && how == withSegment {
-			return retry.Outdated
-		}
-		if w.holder() != nil && how == afterRestart {
-			return a.restartAndAwait(ctx, w, seen)
-		}
 		if w.holder() != nil {
+			switch how {
+			case withSegment:
+				return retry.Outdated
+			case afterRestart:
+				return a.restartAndAwait(ctx, w, seen)
+			}
 			if err := a.await(ctx, w, how); err != nil {
 				return err
 			}
@@ -117,15 +123,19 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 		case !a.mayRecheck(w):
 			return a.undecided(ctx, d, errors.New("its rows keep being rolled back"))
 		}
+
+		// The rows are free, but the answer is not proven. Read the rows again.
 		seen = time.Now()
-		switch found, err := d.recheck(ctx, read); {
+		result, err := d.recheck(ctx, read)
+		switch {
 		case err != nil:
 			return err
-		case found == sameAnswer && w.needsLastLook():
+		case result == sameAnswer && w.needsLastLook():
 			return nil
-		case found == sameAnswer: // loop, so that the next request to the coordinator can prove this read
+		case result == sameAnswer:
+			continue // the next request to the coordinator can prove this read
 		case how == never:
-			return a.judge(ctx, w, found, waited)
+			return a.judge(ctx, w, result, waited)
 		case w.needsLastLook() && len(a.unconfirmed) >= maxUnconfirmed:
 			return a.warn(ctx, d, errors.New("no two of its attempts have given the same answer about the same rows"))
 		default:
@@ -136,10 +146,13 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 
 // mayRecheck reports whether the rows may be read again. It counts rechecks after the deadline against maxLateRechecks.
 func (a *Checker) mayRecheck(w *decisionWait) bool {
-	if !w.needsLastLook() && time.Now().After(a.deadline) {
+	if w.needsLastLook() {
+		return true
+	}
+	if time.Now().After(a.deadline) {
 		a.lateRechecks++
 	}
-	return w.needsLastLook() || a.lateRechecks <= maxLateRechecks
+	return a.lateRechecks <= maxLateRechecks
 }
 
 // runAgain returns the error that makes the executor run the statement again.
@@ -180,13 +193,22 @@ func (a *Checker) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
 		return false
 	}
 	f := w.footprintOf(a.conn.Source.UndoLog.Others(ctx, w.step.Session, a.state.Scope().XID))
-	return f.known && !overlap(&w.locks, &f.moved) && (w.on == existence || !overlap(&w.locks, &f.updated))
+	if !f.known || overlap(&w.locks, &f.moved) {
+		return false
+	}
+	return w.on == existence || !overlap(&w.locks, &f.updated)
 }
 
 // pins reports whether the transaction's database locks have kept the rows unchanged since the statement saw them.
 func (a *Checker) pins(ctx context.Context, d *dependency, how rerun) bool {
 	caps := d.step.Session.Caps
-	return how != afterEnd && !d.step.Unlocked && (!caps.RowLocks || caps.ScanLocks && (d.on == existence || a.conn.LocksGaps(ctx)))
+	if how == afterEnd || d.step.Unlocked { // the locks were released, or never taken
+		return false
+	}
+	if !caps.RowLocks { // the transaction has locked the whole database
+		return true
+	}
+	return caps.ScanLocks && (d.on == existence || a.conn.LocksGaps(ctx))
 }
 
 // await waits for the rows' holder while the transaction keeps its database locks. These locks may block the holder's
@@ -285,10 +307,12 @@ func (a *Checker) undecided(ctx context.Context, d *dependency, reason error) er
 
 // warn reports a hazard for an answer that stands without a proof, unless reason is nil. It always returns nil.
 func (a *Checker) warn(ctx context.Context, d *dependency, reason error) error {
-	if reason != nil {
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUndecided, XID: a.state.Scope().XID, Table: d.target.Table.Name, Cause: fmt.Sprintf(
-			"a statement on table %s of %s has answered from a row that may be undecided, because %v",
-			d.target.Table.Name, protocol.HideCredentials(a.conn.Source.ResourceID), reason)})
+	if reason == nil {
+		return nil
 	}
+	table := d.target.Table.Name
+	cause := fmt.Sprintf("a statement on table %s of %s has answered from a row that may be undecided, because %v",
+		table, protocol.HideCredentials(a.conn.Source.ResourceID), reason)
+	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUndecided, XID: a.state.Scope().XID, Table: table, Cause: cause})
 	return nil
 }

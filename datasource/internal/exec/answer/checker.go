@@ -120,10 +120,11 @@ func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, outcome 
 		return outcome
 	}
 	a.tx.Fail(outcome, s.Changed)
-	s.Changed = len(s.Changes()) > 0 || outcome == nil && mayWriteUnrecorded(s)
+	s.Changed = len(s.Changes()) > 0 || (outcome == nil && mayWriteUnrecorded(s))
+
 	how := never
 	switch {
-	case s.Statement.ChangesSession:
+	case s.Statement.ChangesSession: // a rollback would not undo that change
 	case a.state.Single() && !s.Changed:
 		if err := a.tx.EndEarly(outcome == nil); err != nil {
 			return cmp.Or(outcome, err)
@@ -147,7 +148,10 @@ func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, outcome 
 func mayWriteUnrecorded(s *strategy.Step) bool {
 	// An INSERT fires triggers even for the rows that it skips.
 	fires := s.FiresTriggers() && (s.Statement.Kind == sqlparse.Insert || s.Session.Caps.StatementTriggers)
-	return fires || len(s.Statement.Calls) > 0 || s.Strategy == plan.Direct && plan.Writes(s.Statement)
+	if fires || len(s.Statement.Calls) > 0 {
+		return true
+	}
+	return s.Strategy == plan.Direct && plan.Writes(s.Statement)
 }
 
 // CheckSegment checks the answers of a segment's statements, like CheckStatement. It first merges their dependencies by
@@ -177,12 +181,15 @@ func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, outc
 			continue
 		}
 		if w.needsLastLook() && merged.on == existence && outcome == nil {
-			if found, err := merged.recheck(ctx, w.read); err != nil {
+			result, err := merged.recheck(ctx, w.read)
+			if err != nil {
 				return err
-			} else if found == sameAnswer {
+			}
+			if result == sameAnswer {
 				continue
 			}
 		}
+		// The merged check was not enough, so check each of its dependencies separately.
 		for _, d := range all {
 			if d.target.Table != merged.target.Table || d.on != merged.on {
 				continue

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -97,7 +96,8 @@ func (w *decisionWait) ask(ctx context.Context) {
 	decided := ext.Decided{CleanFor: math.MaxInt64} // without keys, no row can have been dirty
 	w.obstacle = nil
 	if !keys.Empty() {
-		ctx, cancel := context.WithTimeout(ctx, withinDeadline(ctx, max(time.Until(w.deadline), leastQueryWait)))
+		timeout := withinDeadline(ctx, max(time.Until(w.deadline), leastQueryWait))
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		query := ext.CheckDecided{Shared: keys.SharedBytes(), Groups: keys.Groups()}
 		if w.waited {
@@ -181,11 +181,15 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 	allowed := w.step.State.Scope().Timeout.LimitWait(wait)
 	began := time.Now()
 	end := began.Add(allowed)
-	waitCtx, p := rowlock.StartPause(ctx, w.step.Session, poolwatch.Waiter{XID: w.step.State.Scope().XID, Optional: true}, w.locks.String(), idle)
+	waiter := poolwatch.Waiter{XID: w.step.State.Scope().XID, Optional: true}
+	waitCtx, pause := rowlock.StartPause(ctx, w.step.Session, waiter, w.locks.String(), idle)
 	w.waited = true
-	for n := 0; w.holder() != nil && !w.holder().Deadlock; n++ {
+
+	for polls := 0; w.holder() != nil && !w.holder().Deadlock; polls++ {
 		if w.holderRollsBack() {
-			end = slices.MinFunc([]time.Time{end, time.Now().Add(forRollback)}, time.Time.Compare)
+			if rollbackEnd := time.Now().Add(forRollback); rollbackEnd.Before(end) {
+				end = rollbackEnd
+			}
 		}
 		if allowed < wait && time.Since(began) >= allowed {
 			w.obstacle = fmt.Errorf("%w: %w", errCallerTimesOut, w.obstacle)
@@ -195,18 +199,28 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 			w.obstacle = fmt.Errorf("its wait has run out: %w", w.obstacle)
 			break
 		}
-		if n > 0 { // the first request goes out at once, to make the wait known to the coordinator
-			_ = sleep.For(waitCtx, min(backoff.Delay(n-1, source.LockPoll/2, 5*source.LockPoll), time.Until(end)))
+		if polls > 0 { // the first request goes out at once, to make the wait known to the coordinator
+			delay := backoff.Delay(polls-1, source.LockPoll/2, 5*source.LockPoll)
+			_ = sleep.For(waitCtx, min(delay, time.Until(end)))
 		}
 		w.ask(waitCtx)
 	}
+
+	// Remember a holder for which another wait would be useless.
 	cutShort := errors.Is(w.obstacle, errCallerTimesOut) // in that case the holder is not necessarily slow
-	if holder := w.holder(); holder != nil && !cutShort && (holder.Deadlock || !holder.FailFast && limit > source.HoldWait) {
-		w.slow.add(owner, holder.Holder)
+	if holder := w.holder(); holder != nil && !cutShort {
+		outlastedLongWait := !holder.FailFast && limit > source.HoldWait
+		if holder.Deadlock || outlastedLongWait {
+			w.slow.add(owner, holder.Holder)
+		}
 	}
-	_ = p.End(nil)
-	w.obstacle = p.Explain(w.obstacle)
-	return cmp.Or(p.Unpark(ctx), ctx.Err())
+
+	_ = pause.End(nil)
+	w.obstacle = pause.Explain(w.obstacle)
+	if err := pause.Unpark(ctx); err != nil {
+		return err
+	}
+	return ctx.Err()
 }
 
 // SlowHolders remembers which holders recent transactions have given up waiting for. A loop over many rows of the same

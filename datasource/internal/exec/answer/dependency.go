@@ -52,7 +52,9 @@ const (
 func dependencies(ctx context.Context, s *strategy.Step, err error) (all []*dependency) {
 	switch {
 	case s.Statement.Lock.Wait == sqlparse.SkipLocked, s.Strategy == plan.CheckThenRun:
+		return nil
 	case err != nil && !dependsOnRows(s.Session.Dialect, err):
+		return nil
 	case err != nil:
 		for _, t := range s.Targets {
 			all = append(all, failedIn(s, t, err)...)
@@ -72,9 +74,12 @@ func dependencies(ctx context.Context, s *strategy.Step, err error) (all []*depe
 // missedBy returns the dependency of a query under LockReads on the named rows that it did not find.
 func missedBy(ctx context.Context, sel *strategy.Selection) []*dependency {
 	missed := unchangedIn(sel.Step, sel.Targets[0], len(sel.Rows[0].Rows))
+	if len(missed) == 0 {
+		return nil
+	}
 	// Rows with exactly known primary keys were locked before the query ran. They need a check only if the query's
 	// snapshot may be older than these locks.
-	if len(missed) == 0 || sel.KnowsExactKeys() && (sel.State.Restartable() || !sel.Session.UsesSnapshot(ctx)) {
+	if sel.KnowsExactKeys() && (sel.State.Restartable() || !sel.Session.UsesSnapshot(ctx)) {
 		return nil
 	}
 	missed[0].selection = sel
@@ -92,13 +97,19 @@ func dependOn(s *strategy.Step, on aspect, t plan.Target, names []plan.Conflict)
 // dependsOnRows reports whether different data might have avoided err. Examples are a constraint violation, a value out
 // of range, and an error raised by a trigger.
 func dependsOnRows(d dialect.Dialect, err error) bool {
-	const outOfRange, signal, raise = 1690, "45", "P0"
+	const (
+		outOfRange = 1690 // MySQL's error number
+		signal     = "45" // the SQLSTATE class of MySQL's SIGNAL
+		raise      = "P0" // the SQLSTATE class of PostgreSQL's RAISE
+	)
 	if err == nil || plan.IsRefusal(err) {
 		return false
 	}
 	state := sqlerr.SQLState(err)
-	return d.Classify(err).Is(dialect.Constraint) || sqlerr.BadValue(err) || sqlerr.MySQLNumber(err) == outOfRange ||
-		strings.HasPrefix(state, signal) || strings.HasPrefix(state, raise)
+	if d.Classify(err).Is(dialect.Constraint) || sqlerr.BadValue(err) || sqlerr.MySQLNumber(err) == outOfRange {
+		return true
+	}
+	return strings.HasPrefix(state, signal) || strings.HasPrefix(state, raise)
 }
 
 // unchangedRowDependencies returns the dependency of a successful statement on the target table t. found is the number
@@ -108,18 +119,29 @@ func unchangedIn(s *strategy.Step, t plan.Target, found int) []*dependency {
 	st := t.Statement
 	listed := s.Listed(t)
 	insertsAll := st.Kind == sqlparse.Insert && (listed.Conflict == 0 || listed.Conflict == sqlparse.Replace)
-	if insertsAll || found > 0 && !s.NamesSeveral(t) {
+	if insertsAll {
 		return nil
 	}
+	if found > 0 && !s.NamesSeveral(t) {
+		return nil
+	}
+
 	d := dependOn(s, content, t, s.Names(t))
 	d.found = found
 	// found is not exact if cascades or other parts of the statement may have added to it.
-	exactCount := !plan.Writes(st) || len(t.Cascades()) == 0 &&
-		!slices.ContainsFunc(s.Targets, func(other plan.Target) bool { return other.Table == t.Table && other.Statement != st })
-	if len(d.names) == 0 || exactCount && found >= max(len(listed.Rows), d.namedRows()) {
+	isOtherPart := func(other plan.Target) bool { return other.Table == t.Table && other.Statement != st }
+	exactCount := !plan.Writes(st) || (len(t.Cascades()) == 0 && !slices.ContainsFunc(s.Targets, isOtherPart))
+	if len(d.names) == 0 {
 		return nil
 	}
-	if listed.Conflict == sqlparse.Skip || listed.Conflict == sqlparse.Change && s.Session.Caps.ScanLocks && returnsOnlyKey(t) {
+	if exactCount && found >= max(len(listed.Rows), d.namedRows()) {
+		return nil
+	}
+
+	switch {
+	case listed.Conflict == sqlparse.Skip:
+		d.on = existence
+	case listed.Conflict == sqlparse.Change && s.Session.Caps.ScanLocks && returnsOnlyKey(t):
 		// ON DUPLICATE KEY UPDATE has no condition, so only a no-op such as "id = id" leaves a row unchanged.
 		d.on = existence
 	}

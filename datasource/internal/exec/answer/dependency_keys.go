@@ -34,7 +34,10 @@ func (d *dependency) lockKeys(ctx context.Context, read reader) (image.Locks, er
 		return locks, err
 	}
 	existing, err := d.existingRows(ctx, read, rows)
-	if err == nil && len(table.PrimaryKey) > 0 {
+	if err != nil {
+		return locks.Without(&d.step.Journal.Locks), err
+	}
+	if len(table.PrimaryKey) > 0 {
 		err = locks.Add(table, existing)
 	}
 	return locks.Without(&d.step.Journal.Locks), err

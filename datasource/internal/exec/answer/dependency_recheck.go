@@ -48,9 +48,16 @@ func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) 
 		err := again.Find(ctx, func(query dialect.Statement) ([][]any, error) { return read.query(ctx, query) })
 		return findingOf(len(again.Rows[0].Rows) <= d.found, err)
 	}
-	if d.failure != nil || st.Kind == sqlparse.Insert || st.Limit.SQL != "" || st.Ignores || s.LocksReads {
+
+	// In these cases, a read of the matching rows cannot show which answer the statement would give.
+	if d.failure != nil || s.LocksReads {
 		return unknown, nil
 	}
+	if st.Kind == sqlparse.Insert || st.Limit.SQL != "" || st.Ignores {
+		return unknown, nil
+	}
+
+	// Read the rows that the statement would match now.
 	columns := rowread.KeyColumns(d.target.Table)
 	query := s.PeekQuery(d.target, columns)
 	query.SQL = s.Session.WithoutLocks(query.SQL)
@@ -65,10 +72,12 @@ func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) 
 	if !plan.Writes(st) {
 		return findingOf(len(matching.Rows) <= d.found, err)
 	}
+
+	// A write gives the same answer if it would match only rows that its local transaction has already changed.
 	locks := s.Session.Source.EmptyLocks
-	err = cmp.Or(err, locks.Add(d.target.Table, matching))
+	addErr := locks.Add(d.target.Table, matching)
 	locks = s.Journal.WithoutOwn(locks)
-	return findingOf(locks.Empty(), err)
+	return findingOf(locks.Empty(), cmp.Or(err, addErr))
 }
 
 // stillExist reports whether the rows that caused the answer still exist. After a duplicate key error, one of the named
@@ -79,8 +88,11 @@ func (d *dependency) stillExist(ctx context.Context, read reader) (bool, error) 
 		return false, err
 	}
 	_, exist, err := d.search(ctx, read, d.searches(stored))
-	if err != nil || d.failure != nil {
-		return len(exist) > 0, err
+	if err != nil {
+		return false, err
+	}
+	if d.failure != nil {
+		return len(exist) > 0, nil
 	}
 	for i, name := range d.names {
 		// Count the local transaction's own rows as existing, because a search on another connection does not see them.

@@ -44,7 +44,11 @@ func (d *dependency) namesOtherRow(c schema.Column, given, stored any) bool {
 		got, ok := new(big.Rat).SetString(image.KeyText(stored))
 		return ok && want.Cmp(got) != 0
 	case string:
-		return strings.Contains(c.DatabaseType, "char") && utf8.RuneCountInString(strings.TrimRight(text, " ")) > utf8.RuneCountInString(stored)
+		if !strings.Contains(c.DatabaseType, "char") {
+			return false
+		}
+		givenLength := utf8.RuneCountInString(strings.TrimRight(text, " "))
+		return givenLength > utf8.RuneCountInString(stored)
 	case []byte:
 		return strings.HasPrefix(c.DatabaseType, "binary") && len(text) != len(stored)
 	case image.Date: // PostgreSQL ignores the time, but MySQL compares it

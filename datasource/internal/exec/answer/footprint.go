@@ -36,7 +36,10 @@ func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err e
 				// An update's before image has the changed columns, so this update has changed no unique value.
 				err = cmp.Or(err, f.updated.Add(table, e.Before))
 			default:
-				err = cmp.Or(err, f.moved.Add(table, e.Before), f.moved.Add(table, e.After), f.moved.AddUnique(table, e.Before, e.After))
+				beforeErr := f.moved.Add(table, e.Before)
+				afterErr := f.moved.Add(table, e.After)
+				uniqueErr := f.moved.AddUnique(table, e.Before, e.After)
+				err = cmp.Or(err, beforeErr, afterErr, uniqueErr)
 			}
 		}
 	}

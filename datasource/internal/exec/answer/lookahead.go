@@ -22,9 +22,13 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 	for n := 1; ; n++ {
 		looked := time.Now()
 		found, err := look()
-		if err != nil || n == maxLooks {
+		if err != nil {
 			return err
 		}
+		if n == maxLooks {
+			return nil
+		}
+
 		var again bool
 		for _, t := range targets {
 			w, err := a.awaitUnmatched(ctx, s, t, found)
@@ -35,7 +39,8 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 			}
 			if w != nil {
 				rolledBack := !w.cleanSince.IsZero() && !w.proves(looked)
-				again = again || rolledBack || w.waited && n == 1
+				waitedAtFirstLook := w.waited && n == 1
+				again = again || rolledBack || waitedAtFirstLook
 			}
 		}
 		if !again {
@@ -48,23 +53,35 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 // decisionWait if looking again would not help. The check after the statement reports any remaining conflict.
 func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.Target, found int) (*decisionWait, error) {
 	expected := unchangedIn(s, t, found)
-	if len(expected) == 0 || a.conn.Caps.ScanLocks && a.conn.Source.Side.Suspended() {
+	if len(expected) == 0 {
+		return nil, nil
+	}
+	if a.conn.Caps.ScanLocks && a.conn.Source.Side.Suspended() {
 		return nil, nil
 	}
 	if a.conn.Caps.ErrorAborts {
 		// Send deferred schema checks first. Otherwise their failure would be mistaken for an error of the queries
 		// below.
-		if err := a.conn.Flush(ctx); err != nil || a.conn.UsesSnapshot(ctx) {
+		if err := a.conn.Flush(ctx); err != nil {
+			return nil, err
+		}
+		if a.conn.UsesSnapshot(ctx) {
+			return nil, nil
+		}
+	}
+
+	w, err := a.askFor(ctx, expected[0], reader{a.tx, s, beforeStatement})
+	if err != nil {
+		return nil, err
+	}
+	if w.holder() != nil {
+		limit := a.timeLeft(w.dependency)
+		if err := w.await(ctx, limit, limit, false); err != nil {
 			return nil, err
 		}
 	}
-	w, err := a.askFor(ctx, expected[0], reader{a.tx, s, beforeStatement})
-	if err == nil && w.holder() != nil {
-		limit := a.timeLeft(w.dependency)
-		err = w.await(ctx, limit, limit, false)
-	}
-	if err != nil || w.obstacle != nil {
-		return nil, err
+	if w.obstacle != nil {
+		return nil, nil
 	}
 	return w, nil
 }

@@ -207,25 +207,15 @@ func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
 	if r.holder == nil {
 		return nil
 	}
-	source := q.conn.Source
 	limit := q.state.Scope().Timeout.LimitWait(q.waitLimit())
 	blocksHolder := !idle && q.keepsLocks()
 	if blocksHolder {
 		limit = min(limit, rollbackWait)
 	}
+
 	began := time.Now()
 	waitCtx, pause := rowlock.StartPause(ctx, q.conn, poolwatch.Waiter{XID: q.state.Scope().XID}, r.keys.String(), idle)
-	var err error
-	for n := 0; r.holder != nil && err == nil; n++ {
-		if r.holder.Deadlock || blocksHolder && r.holder.FailFast || time.Since(began) >= limit {
-			err = r.holder
-			break
-		}
-		if n > 0 { // the first request goes out at once, to make the wait known to the coordinator
-			_ = sleep.For(waitCtx, backoff.Delay(n-1, source.LockPoll/4, max(source.LockPoll/2, min(time.Since(began)/8, 5*source.LockPoll))))
-		}
-		err = q.ask(waitCtx, r)
-	}
+	err := q.pollHolders(waitCtx, r, began, limit, blocksHolder)
 	err = pause.End(err)
 	if err != nil && ctx.Err() != nil { // report the holder, so that the timeout is not blamed on the coordinator
 		return errors.Join(r.holder, ctx.Err())
@@ -234,7 +224,32 @@ func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
 		err = fmt.Errorf("the query [%s] %w, and has waited %v: %w",
 			r.request.Query, errUndecided, time.Since(began).Round(time.Millisecond), err)
 	}
-	return cmp.Or(pause.Unpark(ctx), err)
+	if unparkErr := pause.Unpark(ctx); unparkErr != nil {
+		return unparkErr
+	}
+	return err
+}
+
+// pollHolders asks the coordinator repeatedly, until no transaction holds the rows of r. It returns the lock
+// conflict if waiting cannot help, or if limit has passed since began. blocksHolder is true if the local
+// transaction's database locks would block the holder's rollback.
+func (q *Query) pollHolders(ctx context.Context, r *reading, began time.Time, limit time.Duration, blocksHolder bool) error {
+	interval := q.conn.Source.LockPoll
+	for polls := 0; r.holder != nil; polls++ {
+		blocksRollback := blocksHolder && r.holder.FailFast
+		if r.holder.Deadlock || blocksRollback || time.Since(began) >= limit {
+			return r.holder
+		}
+		if polls > 0 { // the first request goes out at once, to make the wait known to the coordinator
+			// The longest delay grows with the time already waited.
+			maxDelay := max(interval/2, min(time.Since(began)/8, 5*interval))
+			_ = sleep.For(ctx, backoff.Delay(polls-1, interval/4, maxDelay))
+		}
+		if err := q.ask(ctx, r); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // keepsLocks reports whether the local transaction holds database locks on the query's rows, which would block their
@@ -249,29 +264,45 @@ func (q *Query) keepsLocks() bool {
 // restartsToWait reports whether the query should roll its local transaction back before it waits, and discard its
 // result. The holder may need that transaction's locks or, under MaxConns, its connection.
 func (q *Query) restartsToWait() bool {
-	return q.state.Restartable() && !q.state.Bare() && !q.countsRange() && (q.keepsLocks() || q.conn.Source.Watch.MaxConns > 0 && !q.restarted)
+	if !q.state.Restartable() || q.state.Bare() || q.countsRange() {
+		return false
+	}
+	if q.keepsLocks() {
+		return true
+	}
+	return q.conn.Source.Watch.MaxConns > 0 && !q.restarted
 }
 
 // mayQueue reports whether the query can safely wait for a reservation, and will see current rows afterwards.
 func (q *Query) mayQueue() bool {
-	return q.state.Restartable() || !q.keepsLocks() && (!q.snapshot || q.conn.Caps.ScanLocks && !q.ReadOnly)
+	if q.state.Restartable() {
+		return true
+	}
+	if q.keepsLocks() {
+		return false
+	}
+	return !q.snapshot || (q.conn.Caps.ScanLocks && !q.ReadOnly)
 }
 
 // afterDirtyRun decides how to continue after a run that may have seen an uncommitted value. It always returns an
 // error, which usually asks for another attempt.
 func (q *Query) afterDirtyRun(ctx context.Context, r *reading) error {
 	q.dirtyRuns++
-	switch stuck := q.snapshot && !q.state.Restartable(); {
-	case q.countsRange() && (q.dirtyRuns >= maxDirtyRuns || stuck && !q.maySpare()):
+	stuckInSnapshot := q.snapshot && !q.state.Restartable()
+	switch {
+	case q.countsRange() && (q.dirtyRuns >= maxDirtyRuns || (stuckInSnapshot && !q.maySpare())):
+		// Run accepts the unchecked count after this error.
 		return fmt.Errorf("it %w, or was just rolled back", errUndecided)
-	case stuck && !q.conn.Caps.ScanLocks:
+	case stuckInSnapshot && !q.conn.Caps.ScanLocks:
 		return fmt.Errorf("the query [%s]: %w; roll the local transaction back, and run it again: %w", r.request.Query, ErrWrong,
 			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back", r.keys)})
-	case stuck && !q.maySpare() && q.excludeUndoneInserts(ctx):
+	case stuckInSnapshot && !q.maySpare() && q.excludeUndoneInserts(ctx):
 		return q.failure(retry.ReadAgain)
 	case q.dirtyRuns < maxDirtyRuns || !q.mayQueue():
 		return q.runAgain(nil)
 	}
+
+	// Too many runs were dirty, so reserve the rows before the next run.
 	return q.runAgain(func(idle bool) (err error) {
 		q.Close()
 		q.release, err = q.step.Locks.ReserveForRead(ctx, lockkey.Exclusive(r.keys.String()), idle)
@@ -291,7 +322,10 @@ func (q *Query) runAgain(wait func(idle bool) error) error {
 		return &Undecided{Wait: func() error { return wait(true) }, Cause: q.failure(retry.ReadAfterRestart)}
 	}
 	q.needsCurrent = q.snapshot
-	return cmp.Or(wait(false), q.failure(retry.ReadAgain))
+	if err := wait(false); err != nil {
+		return err
+	}
+	return q.failure(retry.ReadAgain)
 }
 
 // failure returns an error that asks for another attempt for the given reason. The application sees its message if no

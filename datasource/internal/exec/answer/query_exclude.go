@@ -49,13 +49,20 @@ func (q *Query) excludeUndoneInserts(ctx context.Context) bool {
 // in the snapshot but not on a spare connection.
 func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.Image, error) {
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
-	if err != nil || !complete {
+	if err != nil {
 		return image.Image{}, err
+	}
+	if !complete {
+		return image.Image{}, nil
 	}
 	keys, err := rowread.Keys(table, pureInserts(records, table))
-	if err != nil || len(keys) == 0 || len(keys) > strategy.MaxListedRows {
+	if err != nil {
 		return image.Image{}, err
 	}
+	if len(keys) == 0 || len(keys) > strategy.MaxListedRows {
+		return image.Image{}, nil
+	}
+
 	d := q.conn.Dialect
 	where, args := d.WhereKeys("", table, keys)
 	find := func(ctx context.Context) (image.Image, error) {
@@ -71,9 +78,10 @@ func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.
 	var removed image.Image
 	err = q.conn.OnSpare(ctx, func(ctx context.Context) error {
 		current, err := find(ctx)
-		if err == nil {
-			_, removed, err = image.Split(table, seen, current)
+		if err != nil {
+			return err
 		}
+		_, removed, err = image.Split(table, seen, current)
 		return err
 	})
 	return removed, err

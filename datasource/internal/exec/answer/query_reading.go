@@ -98,11 +98,17 @@ func (r *reading) addTable(t strategy.TableRows, lookups [][2]uint64) {
 		table.Columns = append(table.Columns, c.Name)
 	}
 	for _, row := range t.Rows {
-		values := append(make([]uint64, 0, 1+len(row)), image.RowFingerprint(t.Table, row))
-		for i := 0; i < len(row) && !r.request.Locked; i++ {
-			values = append(values, image.Fingerprint(row[i].Value))
+		// values starts with the fingerprint of the row's identity. The fingerprints of its columns follow, unless the
+		// row is locked.
+		values := make([]uint64, 0, 1+len(row))
+		values = append(values, image.RowFingerprint(t.Table, row))
+		if !r.request.Locked {
+			for _, field := range row {
+				values = append(values, image.Fingerprint(field.Value))
+			}
 		}
-		switch changed, inserted := journal.HasChanged(values[0]); {
+		changed, inserted := journal.HasChanged(values[0])
+		switch {
 		case !changed:
 			table.Rows = append(table.Rows, values)
 		case !inserted:
@@ -120,10 +126,13 @@ func (r *reading) addTable(t strategy.TableRows, lookups [][2]uint64) {
 // overwrite the new row.
 func foundByUniqueValue(t strategy.TableRows) (lookups [][2]uint64) {
 	names := t.Selection.Names(t.Target)
+	if len(names) == 0 || names[0].Primary {
+		return nil
+	}
 	isPartial := func(index schema.UniqueKey) bool {
 		return index.Where != "" && slices.Equal(index.Columns, names[0].Columns)
 	}
-	if len(names) == 0 || names[0].Primary || slices.ContainsFunc(t.Table.Unique, isPartial) {
+	if slices.ContainsFunc(t.Table.Unique, isPartial) {
 		// A value of a partial index is not unique, because rows outside of the index may repeat it.
 		return nil
 	}
@@ -197,8 +206,11 @@ func (r *reading) gap() error {
 		if name := t.ComputedColumn(); name != "" {
 			return fmt.Errorf("the view %s computes its column %s, so a save of that value is not checked", t.View.Name, name)
 		}
+		if !sharesRows(t.Table) {
+			continue
+		}
 		for _, name := range t.Table.Counters {
-			if sharesRows(t.Table) && slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return strings.EqualFold(c.Name, name) }) {
+			if slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return strings.EqualFold(c.Name, name) }) {
 				return fmt.Errorf("the counter %s.%s includes the pending debits of other transactions", t.Table.Name, name)
 			}
 		}
@@ -214,7 +226,10 @@ func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step) error {
 	r.request.Locked = true
 	for _, sel := range s.Selections {
 		tables, _ := sel.ColumnsBy(s.Statement.Reads.Returns)
-		for i := 0; i < len(sel.Rows) && sel.Inline; i++ {
+		if !sel.Inline {
+			continue
+		}
+		for i := range sel.Rows {
 			tables[i].Rows = sel.Rows[i].Rows
 			r.addTable(tables[i], nil)
 		}

@@ -24,7 +24,13 @@ func (q *Query) readsSnapshot(ctx context.Context) bool {
 	if q.state.Bare() {
 		return false
 	}
-	return q.conn.UsesSnapshot(ctx) || q.conn.LocksGaps(ctx) && !q.keepsLocks() || !q.conn.Caps.RowLocks && q.ReadOnly
+	if q.conn.UsesSnapshot(ctx) {
+		return true
+	}
+	if q.conn.LocksGaps(ctx) && !q.keepsLocks() { // InnoDB under REPEATABLE READ
+		return true
+	}
+	return !q.conn.Caps.RowLocks && q.ReadOnly // a read-only transaction in SQLite
 }
 
 // read runs the query in its local transaction, or on a spare connection if it needs newer rows than the snapshot has.
@@ -57,7 +63,10 @@ func (q *Query) read(ctx context.Context) (r *reading, err error) {
 // lets runOnce verify that none of them was changed.
 func (q *Query) maySpare() bool {
 	st := q.step.Statement
-	if !q.conn.HasSpare() || st.UsesInsertID || strings.Contains(st.Reads.Summary, "@") {
+	if !q.conn.HasSpare() {
+		return false
+	}
+	if st.UsesInsertID || strings.Contains(st.Reads.Summary, "@") { // the last generated key and variables belong to this session
 		return false
 	}
 	if st.Reads.Omitted != nil && len(q.step.Journal.Changes()) > 0 { // its subqueries may read any table
@@ -68,7 +77,8 @@ func (q *Query) maySpare() bool {
 			named := len(sel.Names(t))
 			byName := 0 < named && named <= maxNamedOnSpare
 			for _, c := range q.step.Journal.Changes() {
-				if len(c.Table.Triggers) > 0 || c.Table.Name == t.Table.Name && !byName {
+				changedTargetTable := c.Table.Name == t.Table.Name
+				if len(c.Table.Triggers) > 0 || (changedTargetTable && !byName) {
 					return false
 				}
 			}

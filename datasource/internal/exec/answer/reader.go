@@ -52,13 +52,14 @@ func (r reader) query(ctx context.Context, query dialect.Statement) (rows [][]an
 	case r.usesOwnConnection(ctx):
 		rows, err = s.Session.Query(ctx, query.SQL, query.Args...)
 		class := s.Session.Dialect.Classify(err)
-		if !class.Is(dialect.StatementOnly) && !(class.Is(dialect.Recoverable) && r.stage == afterTransaction) {
-			return rows, err
+		leavesTxUsable := class.Is(dialect.StatementOnly) || (class.Is(dialect.Recoverable) && r.stage == afterTransaction)
+		if leavesTxUsable {
+			return rows, unreadable(err)
 		}
+		return rows, err
 	default:
 		return r.queryOutside(ctx, query)
 	}
-	return rows, unreadable(err)
 }
 
 // queryOutside reads committed rows on a side connection. It wraps every failure in errNoReader.
@@ -72,7 +73,8 @@ func (r reader) queryOutside(ctx context.Context, query dialect.Statement) ([][]
 // try runs a query that the server is likely to reject. Unlike the method query, it keeps a rejection from aborting the
 // application's transaction.
 func (r reader) try(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
-	if r.stage == afterTransaction || r.stage == beforeStatement && !r.step.Session.Caps.ErrorAborts || !r.usesOwnConnection(ctx) {
+	needsNoSavepoint := r.stage == afterTransaction || (r.stage == beforeStatement && !r.step.Session.Caps.ErrorAborts)
+	if needsNoSavepoint || !r.usesOwnConnection(ctx) {
 		return r.query(ctx, query)
 	}
 	err = r.tx.WithoutAbort(ctx, func() (err error) {
@@ -92,7 +94,10 @@ func unreadable(err error) error {
 
 // usesAppConnection reports whether the reader can use the application's connection instead of a side connection.
 func (r reader) usesOwnConnection(ctx context.Context) bool {
-	return r.stage == afterTransaction || r.stage == afterQuery || !r.aborted() && !r.step.Session.UsesSnapshot(ctx)
+	if r.stage == afterTransaction || r.stage == afterQuery {
+		return true
+	}
+	return !r.aborted() && !r.step.Session.UsesSnapshot(ctx)
 }
 
 // aborted reports whether the database has aborted the transaction, so that its connection cannot run queries.
@@ -103,5 +108,11 @@ func (r reader) aborted() bool { return r.step.Session.Caps.ErrorAborts && r.ste
 // InnoDB's snapshot.
 func (r reader) seesUndoLog() bool {
 	startsSnapshot := r.step.Session.Caps.ScanLocks && !r.step.State.Implicit()
-	return r.step.Session.Path() == "" && (r.stage == afterTransaction || !r.aborted() && !startsSnapshot)
+	if r.step.Session.Path() != "" {
+		return false
+	}
+	if r.stage == afterTransaction {
+		return true
+	}
+	return !r.aborted() && !startsSnapshot
 }

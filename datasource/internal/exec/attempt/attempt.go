@@ -96,13 +96,16 @@ func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 	f := retry.Failure{Unit: unit}
 	class := a.session.Dialect.Classify(err)
 	rowsDiffer := sqlerr.IsAny(err, journal.ErrRowsMoved, plan.ErrKeyUnknown)
-	if rowsDiffer || a.RefusedByCache && plan.IsRefusal(err) || class.Is(dialect.StaleSchema) || sqlerr.NoTable(err) ||
-		sqlerr.IsAny(err, image.ErrValue, ErrOtherTable) {
+	refusedByCache := a.RefusedByCache && plan.IsRefusal(err)
+	schemaMismatch := class.Is(dialect.StaleSchema) || sqlerr.NoTable(err) || sqlerr.IsAny(err, image.ErrValue, ErrOtherTable)
+	if rowsDiffer || refusedByCache || schemaMismatch {
 		f.StaleTables = len(a.tables)
 	}
+
 	_, taken := errors.AsType[*rowlock.Taken](err)
-	switch reason, named := errors.AsType[retry.Reason](err); {
-	case named:
+	reason, hasReason := errors.AsType[retry.Reason](err)
+	switch {
+	case hasReason:
 		f.Reason = reason
 	case a.ExpectsLateRows && errors.Is(err, journal.ErrRowsMoved):
 		f.Reason = retry.LateRow
@@ -120,8 +123,9 @@ func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 // Rerun asks the retry policy whether a strategy may repeat its run within this attempt. If not, it returns failure.
 // Otherwise it rewinds to the checkpoint from, unless that is nil, and returns nil if the strategy can run again.
 func (a *Attempt) Rerun(ctx context.Context, reason retry.Reason, failure error, from *Checkpoint) error {
+	situation := retry.Situation{HasSavepoint: from != nil}
 	var d retry.Decision
-	d, a.Budget = retry.Decide(retry.Situation{HasSavepoint: from != nil}, retry.Failure{Unit: retry.Strategy, Reason: reason}, a.Budget)
+	d, a.Budget = retry.Decide(situation, retry.Failure{Unit: retry.Strategy, Reason: reason}, a.Budget)
 	switch {
 	case d.Next == retry.Fail:
 		return failure

@@ -71,6 +71,7 @@ func (j *Journal) lockDebit(t *schema.Table, rows image.Image, mode DebitMode) e
 	if mode != SharedDebit {
 		return j.Locks.Add(t, rows)
 	}
+
 	if j.shared == nil {
 		j.shared = map[string]*image.Locks{}
 	}
@@ -78,5 +79,8 @@ func (j *Journal) lockDebit(t *schema.Table, rows image.Image, mode DebitMode) e
 	if j.shared[group] == nil {
 		j.shared[group] = new(j.source.EmptyLocks)
 	}
-	return cmp.Or(j.shared[group].Add(t, rows), j.useCounters(t, rows, debited))
+
+	sharedErr := j.shared[group].Add(t, rows)
+	exclusiveErr := j.useCounters(t, rows, debited)
+	return cmp.Or(sharedErr, exclusiveErr)
 }

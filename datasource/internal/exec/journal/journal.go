@@ -72,9 +72,13 @@ func (j *Journal) Changes() []rollback.Change { return j.changes }
 
 // Unchanged reports whether the journal has entries, and all of them are updates that left their rows unchanged.
 func (j *Journal) Unchanged() bool {
-	return len(j.changes) > 0 && !slices.ContainsFunc(j.changes, func(c rollback.Change) bool {
-		return c.Kind != sqlparse.Update || c.Table.UpdatesMore() || !image.Identical(c.Table, c.Before, c.After)
-	})
+	return len(j.changes) > 0 && !slices.ContainsFunc(j.changes, mayChangeData)
+}
+
+// mayChangeData reports whether c may have changed any data. It is false only for an UPDATE whose images are
+// identical, in a table whose triggers change nothing else.
+func mayChangeData(c rollback.Change) bool {
+	return c.Kind != sqlparse.Update || c.Table.UpdatesMore() || !image.Identical(c.Table, c.Before, c.After)
 }
 
 // Entries returns the entries of the undo record.
@@ -150,14 +154,19 @@ func (j *Journal) Follow(s sqlparse.Savepoint, exact bool) {
 		j.savepoints = append(j.savepoints, savepoint{s.Name, j.Position()})
 		return
 	}
-	for i, set := range slices.Backward(j.savepoints) {
-		if set.name == s.Name || !exact && strings.EqualFold(set.name, s.Name) {
-			if s.Verb == sqlparse.RollbackToSavepoint {
-				j.Rewind(set.at)
-				i++ // the savepoint itself stays
-			}
-			j.savepoints = j.savepoints[:i]
-			return
+
+	// Search backwards, because a name refers to the latest savepoint that has it.
+	for i, candidate := range slices.Backward(j.savepoints) {
+		matches := candidate.name == s.Name || (!exact && strings.EqualFold(candidate.name, s.Name))
+		if !matches {
+			continue
 		}
+		if s.Verb == sqlparse.RollbackToSavepoint {
+			j.Rewind(candidate.at)
+			j.savepoints = j.savepoints[:i+1] // the savepoint itself stays
+		} else {
+			j.savepoints = j.savepoints[:i]
+		}
+		return
 	}
 }

@@ -62,39 +62,56 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 	case len(before.Rows) == 0:
 		kind = sqlparse.Insert
 	}
+
 	j := r.journal
 	source := r.journal.source
-	e, err := undo.NewEntry(source.Dialect.ID(), table, kind, before, after)
+	entry, err := undo.NewEntry(source.Dialect.ID(), table, kind, before, after)
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case len(table.PrimaryKey) == 0: // without a key, the undo must send whole rows
-		err = cmp.Or(j.Locks.AddKeyless(table, after, r.xid), source.UndoLog.CheckRestorable(table, after))
-	case r.Debit != NoDebit && kind == sqlparse.Update && counter.Mark(table, &e):
+		lockErr := j.Locks.AddKeyless(table, after, r.xid)
+		restoreErr := source.UndoLog.CheckRestorable(table, after)
+		err = cmp.Or(lockErr, restoreErr)
+	case r.Debit != NoDebit && kind == sqlparse.Update && counter.Mark(table, &entry): // Mark turns the entry into a debit
 		err = j.lockDebit(table, after, r.Debit)
-	case kind == sqlparse.Delete:
-		err = cmp.Or(j.Locks.Add(table, before), j.Locks.AddUnique(table, before, after))
 	default:
-		err = cmp.Or(j.Locks.Add(table, after), j.Locks.AddUnique(table, before, after))
+		err = j.lockExclusively(table, kind, before, after)
 	}
 	if err != nil {
 		return err
 	}
+
 	if kind == sqlparse.Update {
-		e.Set = r.assigned(table)
-		e.Shape.NoOrphans = table == r.WithoutOrphans && !slices.ContainsFunc(r.Changes(), isDelete)
+		entry.Set = r.assigned(table)
+		entry.Shape.NoOrphans = table == r.WithoutOrphans && !slices.ContainsFunc(r.Changes(), isDelete)
 	}
-	e.Settings = r.Settings[table.OID]
-	if d, ok := source.Dialect.(dialect.SessionSwitcher); ok {
-		e.Session = d.Recorded(r.Path, table)
+	entry.Settings = r.Settings[table.OID]
+	if switcher, ok := source.Dialect.(dialect.SessionSwitcher); ok {
+		entry.Session = switcher.Recorded(r.Path, table)
 	}
-	e.GoOnly = source.UndoLog.Codec().GoOnly(source.ResourceID, table, e)
-	r.add(rollback.Change{Entry: e, Table: table})
+	entry.GoOnly = source.UndoLog.Codec().GoOnly(source.ResourceID, table, entry)
+	r.add(rollback.Change{Entry: entry, Table: table})
 	if source.CommittedReads {
 		r.logWrite(table, before, after)
 	}
-	return cmp.Or(j.CheckSize(table, image.Image{}), source.UndoLog.CheckRestorable(table, e.Before))
+
+	sizeErr := j.CheckSize(table, image.Image{}) // the journal already includes the new rows
+	restoreErr := source.UndoLog.CheckRestorable(table, entry.Before)
+	return cmp.Or(sizeErr, restoreErr)
+}
+
+// lockExclusively adds the exclusive locks for the primary keys and the unique values of changed rows.
+func (j *Journal) lockExclusively(table *schema.Table, kind sqlparse.Kind, before, after image.Image) error {
+	rows := after
+	if kind == sqlparse.Delete {
+		rows = before
+	}
+	keysErr := j.Locks.Add(table, rows)
+	uniqueErr := j.Locks.AddUnique(table, before, after)
+	return cmp.Or(keysErr, uniqueErr)
 }
 
 func isDelete(c rollback.Change) bool { return c.Kind == sqlparse.Delete }

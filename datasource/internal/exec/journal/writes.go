@@ -42,9 +42,13 @@ type write struct {
 // logWrite appends the write for a change that Record has just added.
 func (r *Recorder) logWrite(table *schema.Table, before, after image.Image) {
 	w := write{table: table, before: before, after: after, statement: r.Statement, targets: r.Targets}
-	w.kept = r.Statement.Reads.KeptColumns(func(v sqlparse.Value) bool {
-		return v.Kind == sqlparse.ValueNull || v.Kind == sqlparse.ValueParam && dialect.Plain(r.Args[v.Param]) == nil
-	})
+	isNull := func(v sqlparse.Value) bool {
+		if v.Kind == sqlparse.ValueParam {
+			return dialect.Plain(r.Args[v.Param]) == nil
+		}
+		return v.Kind == sqlparse.ValueNull
+	}
+	w.kept = r.Statement.Reads.KeptColumns(isNull)
 	r.journal.writes = append(r.journal.writes, w)
 }
 
@@ -63,6 +67,16 @@ func (l *writeLog) truncate(length int) {
 // HasChanged reports whether the local transaction has changed the row whose primary key or unique value has the given
 // fingerprint. inserted is true if the first change was an insert.
 func (l *writeLog) HasChanged(fingerprint uint64) (changed, inserted bool) {
+	l.indexNewWrites()
+	first, changed := l.firstWrite[fingerprint]
+	if !changed {
+		return false, false
+	}
+	return true, len(l.writes[first].before.Rows) == 0
+}
+
+// indexNewWrites adds the writes that firstWrite does not cover yet.
+func (l *writeLog) indexNewWrites() {
 	for ; l.indexed < len(l.writes); l.indexed++ {
 		if l.firstWrite == nil {
 			l.firstWrite = map[uint64]int{}
@@ -73,8 +87,6 @@ func (l *writeLog) HasChanged(fingerprint uint64) (changed, inserted bool) {
 			}
 		}
 	}
-	first, changed := l.firstWrite[fingerprint]
-	return changed, changed && len(l.writes[first].before.Rows) == 0
 }
 
 // keys returns the fingerprints of all primary keys and unique values in the write's images.
@@ -177,30 +189,48 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 // A timestamp such as updated_at never counts as overwritten, because ORMs add it to relative updates too. Neither does
 // a column that the statement compares and swaps, as in SET status = 'paid' WHERE status = 'open'.
 func (w write) classify(sample image.Row) []ext.ColumnWrite {
+	isDelete := len(w.after.Rows) == 0
 	columns := make([]ext.ColumnWrite, len(sample))
 	for i, f := range sample {
-		columns[i] = ext.ColumnWrite{Name: f.Name, Overwrites: len(w.after.Rows) == 0}
+		columns[i] = ext.ColumnWrite{Name: f.Name, Overwrites: isDelete}
 	}
-	for _, t := range w.assigners() {
-		st := t.Statement
+	for _, target := range w.assigners() {
 		for i := range columns {
-			c := &columns[i]
-			isColumn := func(name string) bool { return strings.EqualFold(name, c.Name) }
-			position := slices.IndexFunc(st.Set, isColumn)
-			if position < 0 || slices.ContainsFunc(w.kept, isColumn) {
-				c.Overwrites = c.Overwrites || st.Conflict == sqlparse.Replace
-				continue
-			}
-			relative := w.isRelative(t, position)
-			tested := slices.ContainsFunc(st.Equalities, func(e sqlparse.Equality) bool { return isColumn(e.Column) && len(e.Values) == 1 })
-			c.Overwrites = c.Overwrites || !relative && !tested
-			c.IsVersion = tested && (relative || counter.IsTimestamp(w.table, c.Name) || strings.Contains(strings.ToLower(c.Name), "version"))
+			w.classifyAssignment(target, &columns[i])
 		}
 	}
 	for i, c := range columns {
 		columns[i].Overwrites = c.Overwrites && !counter.IsTimestamp(w.table, c.Name)
 	}
 	return columns
+}
+
+// classifyAssignment updates the flags of column c according to the way in which one target assigns it.
+func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
+	st := target.Statement
+	isColumn := func(name string) bool { return strings.EqualFold(name, c.Name) }
+	position := slices.IndexFunc(st.Set, isColumn)
+	if position < 0 || slices.ContainsFunc(w.kept, isColumn) {
+		// The statement gives the column no new value, but a REPLACE overwrites the whole row.
+		if st.Conflict == sqlparse.Replace {
+			c.Overwrites = true
+		}
+		return
+	}
+
+	relative := w.isRelative(target, position)
+	testedInWhere := slices.ContainsFunc(st.Equalities, func(e sqlparse.Equality) bool {
+		return isColumn(e.Column) && len(e.Values) == 1
+	})
+	if !relative && !testedInWhere {
+		c.Overwrites = true
+	}
+	c.IsVersion = testedInWhere && (relative || looksLikeVersion(w.table, c.Name))
+}
+
+// looksLikeVersion reports whether a column is a timestamp, or has "version" in its name.
+func looksLikeVersion(t *schema.Table, column string) bool {
+	return counter.IsTimestamp(t, column) || strings.Contains(strings.ToLower(column), "version")
 }
 
 // assigningTargets returns the parts of the statement that may assign columns of the table. The plan has only one
@@ -251,7 +281,8 @@ func (r rowChange) columnWrites(columns []ext.ColumnWrite, ownRow bool) (written
 		if f, found := r.after.Field(c.Name); found {
 			c.After = image.Fingerprint(f.Value)
 		}
-		if c.Overwrites || r.before != nil && c.Before != c.After {
+		modified := r.before != nil && c.Before != c.After
+		if c.Overwrites || modified {
 			written = append(written, c)
 		}
 	}

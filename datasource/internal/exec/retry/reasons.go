@@ -87,19 +87,34 @@ const (
 // further than the last.
 const unlimited = math.MaxInt
 
+// rules holds the rule for each Reason.
 var rules = [reasons]rule{
-	// A stepwise attempt keeps its table lock, which holds off the next migration.
-	SchemaChanged: {text: "its schema has just changed; try the transaction again", limit: 5, harmless: true,
-		statement: Stepwise, segment: Again},
-	RanEarly: {text: "the statement ran before its rows were reserved", limit: unlimited, statement: Again},
-	Outdated: {text: "the statement's answer may rest on a value that was not committed", limit: unlimited, harmless: true,
-		statement: Again, sentSegment: Stepwise},
-	Undecided: {text: "the statement's answer may rest on a value that is not committed", limit: unlimited, harmless: true,
-		statement: Wait},
+	SchemaChanged: {
+		text:  "its schema has just changed; try the transaction again",
+		limit: 5, harmless: true,
+		// A stepwise attempt keeps its table lock, which holds off the next migration.
+		statement: Stepwise, segment: Again,
+	},
+	RanEarly: {
+		text:      "the statement ran before its rows were reserved",
+		limit:     unlimited,
+		statement: Again,
+	},
+	Outdated: {
+		text:  "the statement's answer may rest on a value that was not committed",
+		limit: unlimited, harmless: true,
+		statement: Again, sentSegment: Stepwise,
+	},
+	Undecided: {
+		text:  "the statement's answer may rest on a value that is not committed",
+		limit: unlimited, harmless: true,
+		statement: Wait,
+	},
 	RowsTaken: {limit: unlimited, when: ifExplicit, statement: Wait, segment: Wait, sentSegment: Wait},
 	Deadlock:  {limit: unlimited, when: ifTimeLeft, statement: Again, segment: Again, sentSegment: Again},
 	LateRow:   {limit: 8, statement: Again, sentSegment: Stepwise},
 
+	// These reasons apply to queries that a preset protects.
 	ReadAgain:        {text: "its rows keep changing; run the global transaction again", limit: 16, harmless: true, statement: Again},
 	ReadAfterRestart: {text: "its rows keep changing; run the global transaction again", limit: 16, harmless: true, statement: Wait},
 	NeedsLocks:       {text: "the query must lock its rows", limit: 1, harmless: true, statement: Again},

@@ -44,10 +44,11 @@ type Situation struct {
 
 // Budget counts the retries that one statement or segment has used. The zero value means none.
 type Budget struct {
-	// attempts counts the retries of whole attempts, by reason. runs counts the repeated runs of a strategy within the
-	// current attempt.
-	attempts, runs [reasons]int
-	// reloaded is the number of tables that were last reloaded.
+	// attempts counts the retries of whole attempts, by reason.
+	attempts [reasons]int
+	// strategyRuns counts the repeated runs of a strategy within the current attempt, by reason.
+	runs [reasons]int
+	// reloadedTables is the number of tables that were last reloaded.
 	reloaded int
 }
 
@@ -91,13 +92,15 @@ func Decide(s Situation, f Failure, b Budget) (Decision, Budget) {
 	r := rules[f.Reason]
 	if f.Unit == Strategy {
 		if b.runs[f.Reason] >= r.limit {
-			return Decision{}, b
+			return Decision{Next: Fail}, b
 		}
 		b.runs[f.Reason]++
 		return s.before(Again), b
 	}
-	b.runs = [reasons]int{}
-	if d := s.before(r.next(s, f.Unit)); d.Next != Fail && b.attempts[f.Reason] < r.limit {
+
+	b.runs = [reasons]int{} // each attempt has a new budget for runs of its strategy
+	d := s.before(r.next(s, f.Unit))
+	if d.Next != Fail && b.attempts[f.Reason] < r.limit {
 		b.attempts[f.Reason]++
 		return d, b
 	}
@@ -129,28 +132,38 @@ func fallback(s Situation, f Failure, b Budget) (d Decision, _ Budget) {
 
 // next returns the step that the rule prescribes for the unit, or Fail if the rule's condition does not hold.
 func (r rule) next(s Situation, unit Unit) Next {
-	switch {
-	case r.when == ifExplicit && s.Tx.Implicit(), r.when == ifTimeLeft && !s.MayWait:
+	if r.when == ifExplicit && s.Tx.Implicit() {
 		return Fail
-	case unit == Segment:
-		return r.segment
-	case unit == SentSegment:
-		return r.sentSegment
 	}
-	return r.statement
+	if r.when == ifTimeLeft && !s.MayWait {
+		return Fail
+	}
+	switch unit {
+	case Segment:
+		return r.segment
+	case SentSegment:
+		return r.sentSegment
+	default:
+		return r.statement
+	}
 }
 
 // before returns a Decision that combines next with the undo that must come before it. If the attempt cannot be undone
 // without the application noticing, the decision is Fail.
 func (s Situation) before(next Next) Decision {
+	if next == Fail {
+		return Decision{Next: Fail}
+	}
+	// A transaction must hold no database locks while it waits, so Wait always needs a restart.
+	needsRestart := next == Wait
 	switch {
-	case next == Fail:
-	case next != Wait && s.HasSavepoint:
+	case !needsRestart && s.HasSavepoint:
 		return Decision{Undo: Rewind, Next: next}
-	case next != Wait && !s.Tx.Failed():
+	case !needsRestart && !s.Tx.Failed():
 		return Decision{Undo: Nothing, Next: next}
 	case s.Tx.Restartable():
 		return Decision{Undo: Restart, Next: next}
+	default:
+		return Decision{Next: Fail}
 	}
-	return Decision{}
 }

@@ -37,7 +37,10 @@ func TableAllows(ctx context.Context, conn meta.Queryer, d schema.Dialect, t *sc
 		return false, err
 	}
 	declared, err := tables.Lookup(ctx, conn, "", t.Schema, t.Name)
-	return err == nil && declared.Unshared == "", err
+	if err != nil {
+		return false, err
+	}
+	return declared.Unshared == "", nil
 }
 
 // advisor caches the results of TableAllows for one data source. The key includes the *schema.Table, so a table is

@@ -30,10 +30,14 @@ func (l *Locker) noteBarging(err error) {
 // rows. It returns a *Taken if one has. The rows are locked in the database by then, so no later barging is possible.
 // It does nothing unless barging was seen recently.
 func (l *Locker) confirmGrant(ctx context.Context, keys lockkey.Set) error {
-	if keys.Empty() || keys.HasShared() || !l.MayWait() || time.Now().UnixNano() > l.shared.bargingUntil.Load() {
+	if keys.Empty() || keys.HasShared() || !l.MayWait() {
 		return nil
 	}
-	if taken := l.requeue(l.AwaitFree(ctx, keys), keys); taken != nil {
+	if time.Now().UnixNano() > l.shared.bargingUntil.Load() { // no barging was seen recently
+		return nil
+	}
+	err := l.AwaitFree(ctx, keys)
+	if taken := l.requeue(err, keys); taken != nil {
 		return taken
 	}
 	return nil // leave any other error to the registration
@@ -56,5 +60,5 @@ func (l *Locker) requeue(err error, keys lockkey.Set) *Taken {
 		return nil
 	}
 	l.noteBarging(err)
-	return &Taken{err, l.xid(), keys, l.plan}
+	return &Taken{Conflict: err, XID: l.xid(), Keys: keys, plan: l.plan}
 }

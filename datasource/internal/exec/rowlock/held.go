@@ -81,12 +81,14 @@ func (l *Locker) Acquire(ctx context.Context, keys lockkey.Set) error {
 		_, err := l.source.Coordinator.RegisterBranch(ctx, r)
 		return err
 	})
-	if err == nil {
-		l.source.Watch.Hold(r.XID, keys.String())
-		l.NoteHeld(keys)
-		l.countAcquired()
+	if err != nil {
+		return err
 	}
-	return err
+
+	l.source.Watch.Hold(r.XID, keys.String())
+	l.NoteHeld(keys)
+	l.countAcquired()
+	return nil
 }
 
 func (l *Locker) countAcquired() {

@@ -22,6 +22,9 @@ import (
 // maxColumnsPerCheck keeps an ext.CheckWrites well below the size limit of a request.
 const maxColumnsPerCheck = 10_000
 
+// bytesPerColumn is the length of a lock key or query text that counts as one column towards maxColumnsPerCheck.
+const bytesPerColumn = 64
+
 // ReserveForRead queues for rows that a query is about to read again. idle is true if the connection has no open
 // transaction.
 //
@@ -52,7 +55,8 @@ func (l *Locker) ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool
 	} else {
 		l.releaseHolder(r.Holder) // a cancelled request may still be in the queue
 	}
-	return release, cmp.Or(p.Unpark(ctx), ctx.Err())
+	unparkErr := p.Unpark(ctx)
+	return release, cmp.Or(unparkErr, ctx.Err())
 }
 
 // NoteRead records that the coordinator is tracking a read from table by this global transaction. After a failover to a
@@ -96,9 +100,14 @@ func (e *staleWrite) Unwrap() error { return e.error }
 // Call it after Register. The rows are then locked both globally and in the database, so they cannot change after the
 // check.
 func (l *Locker) CheckWrites(ctx context.Context, branchID int64) error {
-	if !l.source.CommittedReads || l.source.Optional.ReadTracker == nil || l.noReads && !l.journal.HasRereads() && !l.hasReadChangedTable() {
+	if !l.source.CommittedReads || l.source.Optional.ReadTracker == nil {
 		return nil
 	}
+	if l.noReads && !l.journal.HasRereads() && !l.hasReadChangedTable() {
+		// Neither the coordinator nor this process knows of a read with which to compare the writes.
+		return nil
+	}
+
 	err := l.checkWrites(ctx, branchID, map[uint64]bool{})
 	if stale, ok := errors.AsType[*staleWrite](err); ok && stale.readsLost {
 		// Try again without counting the rows that this global transaction has inserted, which are safe even if the
@@ -121,12 +130,18 @@ func (l *Locker) checkWrites(ctx context.Context, branchID int64, inserted map[u
 			columns = 0
 		}
 		rows = append(rows, row)
-		columns += len(row.Columns) + len(row.KeysAfter) + len(row.LockKey)/64 + 1
-		if row.Reread != nil {
-			columns += len(row.Reread.Columns) + len(row.Reread.Query)/64
-		}
+		columns += sizeInColumns(row)
 	}
 	return l.sendWrites(ctx, branchID, rows)
+}
+
+// sizeInColumns estimates the space that a row needs in a request, measured in columns.
+func sizeInColumns(row ext.RowWrite) int {
+	size := 1 + len(row.Columns) + len(row.KeysAfter) + len(row.LockKey)/bytesPerColumn
+	if row.Reread != nil {
+		size += len(row.Reread.Columns) + len(row.Reread.Query)/bytesPerColumn
+	}
+	return size
 }
 
 // sendWrites sends one ext.CheckWrites request. If the coordinator does not support it, an overwrite is refused if the
@@ -135,18 +150,21 @@ func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowW
 	if len(rows) == 0 {
 		return nil
 	}
-	stale, err := l.source.Optional.ReadTracker.CheckWrites(ctx, l.xid(), l.source.ResourceID, ext.CheckWrites{Branch: branchID, RequestKey: rand.Text(), Rows: rows})
+	request := ext.CheckWrites{Branch: branchID, RequestKey: rand.Text(), Rows: rows}
+	stale, err := l.source.Optional.ReadTracker.CheckWrites(ctx, l.xid(), l.source.ResourceID, request)
 	if errors.Is(err, errors.ErrUnsupported) {
-		i := slices.IndexFunc(rows, ext.RowWrite.Overwrites)
-		if i < 0 || !l.hasReadChangedTable() { // Nothing is at risk, because with this coordinator queries lock their rows.
+		firstOverwrite := slices.IndexFunc(rows, ext.RowWrite.Overwrites)
+		if firstOverwrite < 0 || !l.hasReadChangedTable() {
+			// Nothing is at risk, because with this coordinator queries lock their rows.
 			return nil
 		}
-		stale = &ext.StaleWrite{Index: i}
+		stale = &ext.StaleWrite{Index: firstOverwrite}
 	}
 	if stale == nil {
 		return err
 	}
-	return &staleWrite{&rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, rows)}, stale.Query == ""}
+	conflict := &rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, rows)}
+	return &staleWrite{error: conflict, readsLost: stale.Query == ""}
 }
 
 // insertedEarlier returns the fingerprints of the rows that earlier branches of the global transaction have inserted
@@ -157,13 +175,16 @@ func (l *Locker) insertedEarlier(ctx context.Context) map[uint64]bool {
 		tables[c.Table.FullName()] = c.Table
 	}
 	inserted := map[uint64]bool{}
-	records, _, _ := l.session.UndoRecords(ctx, l.xid(), l.session.Path() == "") // another role may not see undo_log
-	for _, r := range records {
-		for _, e := range r.Entries {
-			if table := tables[e.After.Table]; table != nil && e.Kind == sqlparse.Insert {
-				for _, row := range e.After.Rows {
-					inserted[image.RowFingerprint(table, row)] = true
-				}
+	useOwnConn := l.session.Path() == "" // another role may not see undo_log
+	records, _, _ := l.session.UndoRecords(ctx, l.xid(), useOwnConn)
+	for _, record := range records {
+		for _, entry := range record.Entries {
+			table := tables[entry.After.Table]
+			if table == nil || entry.Kind != sqlparse.Insert {
+				continue
+			}
+			for _, row := range entry.After.Rows {
+				inserted[image.RowFingerprint(table, row)] = true
 			}
 		}
 	}

@@ -18,7 +18,8 @@ var recentSeed = maphash.MakeSeed()
 type recentKeys [4096]atomic.Int64
 
 func (r *recentKeys) slot(keys lockkey.Set) *atomic.Int64 {
-	return &r[maphash.String(recentSeed, keys.String())%uint64(len(r))]
+	index := maphash.String(recentSeed, keys.String()) % uint64(len(r))
+	return &r[index]
 }
 
 func (r *recentKeys) add(keys lockkey.Set) {

@@ -104,7 +104,8 @@ func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 	check := func() error {
 		return l.source.Coordinator.CheckLocks(ctx, x, protocol.TypeAT, l.source.ResourceID, keys.String())
 	}
-	if supported, _ := l.source.Optional.Reservations(); supported && l.tx.Scope().LocksOnly && !l.tx.Implicit() {
+	canReserve, _ := l.source.Optional.Reservations()
+	if canReserve && l.tx.Scope().LocksOnly && !l.tx.Implicit() {
 		// Check without waiting first. A waiting check would queue behind reservations, whose holders may themselves be
 		// waiting for these rows in the database.
 		if err := check(); !CanWait(err) {
@@ -126,22 +127,29 @@ func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 //     at all if it has locked the whole database, or has already timed out in the queue.
 //   - An implicit transaction gets a *Taken at once, so that it rolls back before it waits.
 func (l *Locker) askUnderLock(ctx context.Context, x string, keys lockkey.Set, ask func(wait time.Duration) error) error {
-	if l.tx.Implicit() || !l.session.Caps.RowLocks || l.timedOut != nil {
-		err := ask(0)
-		switch {
-		case !errors.Is(err, rm.ErrLockConflict):
-		case l.tx.Implicit():
-			return &Taken{err, x, keys, l.plan}
-		case l.timedOut != nil:
-			return &conflictAfterTimeout{conflict: err, timeout: l.timedOut}
+	mayWait := !l.tx.Implicit() && l.session.Caps.RowLocks && l.timedOut == nil
+	if mayWait {
+		poller := sidepool.Poller{
+			For:      "global locks, with local locks held",
+			Wait:     l.limitWait(l.source.HoldWait),
+			Interval: l.source.LockPoll,
+			Retry: func(err error) bool {
+				conflict, ok := errors.AsType[*rm.LockConflict](err)
+				return ok && !conflict.FailFast
+			},
 		}
+		return poller.Do(ctx, ask)
+	}
+
+	err := ask(0)
+	if !errors.Is(err, rm.ErrLockConflict) {
 		return err
 	}
-	return sidepool.Poller{
-		For: "global locks, with local locks held", Wait: l.limitWait(l.source.HoldWait), Interval: l.source.LockPoll,
-		Retry: func(err error) bool {
-			conflict, ok := errors.AsType[*rm.LockConflict](err)
-			return ok && !conflict.FailFast
-		},
-	}.Do(ctx, ask)
+	if l.tx.Implicit() {
+		return &Taken{Conflict: err, XID: x, Keys: keys, plan: l.plan}
+	}
+	if l.timedOut != nil {
+		return &conflictAfterTimeout{conflict: err, timeout: l.timedOut}
+	}
+	return err
 }

@@ -41,23 +41,26 @@ func (l *Locker) Narrow(ctx context.Context, first int, matched lockkey.Set) {
 
 // ReleaseSince releases the grants from index first on, after their statements were undone.
 func (l *Locker) ReleaseSince(ctx context.Context, first int) {
-	switch {
-	case !l.GrantedSince(first):
-	case l.waitsUnlocked():
-		l.Release()
-	default:
-		l.replaceGrants(ctx, first)
+	if !l.GrantedSince(first) {
+		return
 	}
+	if l.waitsUnlocked() {
+		l.Release()
+		return
+	}
+	l.replaceGrants(ctx, first)
 }
 
 // FollowSavepoint updates the grants after a savepoint statement. Call it after Journal.Follow. unlocked is true if the
 // database has released the row locks taken since the last savepoint. The grants made since then are released too in
 // that case.
 func (l *Locker) FollowSavepoint(ctx context.Context, unlocked bool) {
-	n := l.journal.Savepoints()
+	// Find the grants that were made after the latest remaining savepoint. That savepoint now encloses them directly.
+	savepoints := l.journal.Savepoints()
 	first := len(l.grants)
-	for ; first > 0 && l.grants[first-1].savepoints >= n; first-- {
-		l.grants[first-1].savepoints = n
+	for first > 0 && l.grants[first-1].savepoints >= savepoints {
+		first--
+		l.grants[first].savepoints = savepoints
 	}
 	if unlocked && first < len(l.grants) {
 		l.replaceGrants(ctx, first)
@@ -69,10 +72,13 @@ func (l *Locker) FollowSavepoint(ctx context.Context, unlocked bool) {
 // The protocol can only release all rows of a holder at once. So the rows to keep are first reserved under a new holder
 // name. Later statements get yet another name, so that each row is moved only once.
 func (l *Locker) replaceGrants(ctx context.Context, first int, instead ...grant) {
-	start := slices.IndexFunc(l.grants, func(g grant) bool { return g.holder == l.grants[first].holder })
-	earlier := slices.Clip(l.grants[:start])
-	ended := slices.Clip(l.grants[start:])
-	kept := slices.Concat(l.grants[start:first], instead)
+	// The holder of the first released grant may have earlier grants too. These end with it, and must be reserved
+	// again.
+	holderStart := slices.IndexFunc(l.grants, func(g grant) bool { return g.holder == l.grants[first].holder })
+	unaffected := slices.Clip(l.grants[:holderStart])
+	ended := slices.Clip(l.grants[holderStart:])
+	kept := slices.Concat(l.grants[holderStart:first], instead)
+
 	l.changeHolder()
 	sets := make([]lockkey.Set, len(kept))
 	for i, g := range kept {
@@ -86,7 +92,8 @@ func (l *Locker) replaceGrants(ctx context.Context, first int, instead ...grant)
 		r.HoldsLocks = !l.tx.Implicit() // even a first statement keeps its database locks at this point
 		_ = l.request(ctx, keys, r)     // on failure, the registration still detects conflicts
 	}
-	l.grants = append(earlier, kept...)
+	l.grants = append(unaffected, kept...)
+
 	l.changeHolder()
 	l.releaseHolders(ended)
 }
@@ -110,7 +117,8 @@ func (l *Locker) Release() {
 // releaseHolders releases the reservations of each holder name in grants, except for the current request key.
 func (l *Locker) releaseHolders(grants []grant) {
 	for i, g := range grants {
-		if g.holder != l.requestKey && (i == 0 || g.holder != grants[i-1].holder) {
+		firstOfHolder := i == 0 || g.holder != grants[i-1].holder // the grants of one holder are adjacent
+		if firstOfHolder && g.holder != l.requestKey {
 			l.releaseHolder(g.holder)
 		}
 	}

@@ -20,11 +20,18 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	l.deadline = time.Now().Add(l.limitWait(l.source.QueueWait))
 	l.queues = false
 	l.plan = nil
+
 	noWait := st != nil && st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.NoWait
-	if (l.xid() != "" || !l.tx.Implicit()) && l.timedOut == nil && !noWait {
-		supported, bypassed := l.source.Optional.Reservations()
+	autocommitOutsideGlobal := l.xid() == "" && l.tx.Implicit()
+	if autocommitOutsideGlobal || l.timedOut != nil || noWait {
+		return
+	}
+	supported, bypassed := l.source.Optional.Reservations()
+	if l.tx.Implicit() {
 		// An implicit transaction needs a reservation only if its registration would bypass the queue.
-		l.queues = supported && (!l.tx.Implicit() || bypassed && !l.reservesLast)
+		l.queues = supported && bypassed && !l.reservesLast
+	} else {
+		l.queues = supported
 	}
 }
 
@@ -48,8 +55,8 @@ func (l *Locker) EndBatch(ctx context.Context) error {
 // queuesAs returns the XID under which reservations are made. Outside of global transactions it generates a random
 // name, so that the coordinator can see that they belong together.
 func (l *Locker) queuesAs() string {
-	if x := cmp.Or(l.xid(), l.owner, l.alias); x != "" {
-		return x
+	if known := cmp.Or(l.xid(), l.owner, l.alias); known != "" {
+		return known
 	}
 	l.alias = "local-" + rand.Text()
 	return l.alias
@@ -124,7 +131,7 @@ func (l *Locker) noteRequest(keys lockkey.Set, err error) {
 	}
 	l.requested[keys] = err == nil
 	if err == nil {
-		l.grants = append(l.grants, grant{l.requestKey, keys, l.journal.Savepoints()})
+		l.grants = append(l.grants, grant{holder: l.requestKey, keys: keys, savepoints: l.journal.Savepoints()})
 		l.source.Watch.Hold(l.xid(), keys.String())
 	}
 }
@@ -149,15 +156,22 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 	if l.waitsUnlocked() {
 		l.Release() // The statement may need different rows this time, and keeping the earlier ones could cause a deadlock.
 	}
+
 	began := time.Now()
 	waitCtx, p := StartPause(ctx, l.session, poolwatch.Waiter{XID: l.xid()}, keys.String(), l.waitsUnlocked())
-	err := p.End(l.reserve(waitCtx, keys, max(l.deadline.Sub(began), 0)))
-	if lost := p.Unpark(ctx); lost != nil {
-		return cmp.Or(err, lost)
+	timeLeft := max(l.deadline.Sub(began), 0)
+	reserveErr := l.reserve(waitCtx, keys, timeLeft)
+	err := p.End(reserveErr)
+	if unparkErr := p.Unpark(ctx); unparkErr != nil {
+		return cmp.Or(err, unparkErr)
 	}
+
 	// Ignore a deadlock outside of global transactions. Local transactions may deadlock among themselves, and their
 	// programs expect the database's own error for that.
-	if errors.Is(err, rm.ErrDeadlock) && !l.tx.Scope().LocksOnly || ctx.Err() != nil {
+	if errors.Is(err, rm.ErrDeadlock) && !l.tx.Scope().LocksOnly {
+		return err
+	}
+	if ctx.Err() != nil {
 		return err
 	}
 	if CanWait(err) {
@@ -177,7 +191,7 @@ func (l *Locker) TryReserve(ctx context.Context, keys lockkey.Set) error {
 	err := l.reserve(ctx, keys, 0)
 	if errors.Is(err, rm.ErrLockConflict) {
 		l.shared.speculations.askFirst.add(keys)
-		return &Taken{err, l.xid(), keys, l.plan}
+		return &Taken{Conflict: err, XID: l.xid(), Keys: keys, plan: l.plan}
 	}
 	l.queues = err == nil
 	return nil

@@ -16,7 +16,8 @@ func (l *Locker) CoordinatorShares(ctx context.Context) bool {
 
 // MayShare reports whether a debit of a counter may take shared locks in this transaction.
 func (l *Locker) MayShare(ctx context.Context) bool {
-	return (l.tx.Implicit() || time.Now().UnixNano() >= l.shared.exclusiveUntil.Load()) && l.CoordinatorShares(ctx)
+	suspended := !l.tx.Implicit() && time.Now().UnixNano() < l.shared.exclusiveUntil.Load()
+	return !suspended && l.CoordinatorShares(ctx)
 }
 
 // suspendSharing turns off shared locks in the data source's explicit transactions for a while, if this transaction
@@ -29,7 +30,9 @@ func (l *Locker) suspendSharing(cause error) {
 	if !l.journal.HasSharedLocks() {
 		return
 	}
-	if now := time.Now(); l.shared.exclusiveUntil.Swap(now.Add(exclusiveFor).UnixNano()) < now.UnixNano() {
+	now := time.Now()
+	previousEnd := l.shared.exclusiveUntil.Swap(now.Add(exclusiveFor).UnixNano())
+	if previousEnd < now.UnixNano() { // warn only when a suspension begins, and not when it is extended
 		l.source.Log.Warn("a local transaction waited for a row after a debit, so debits in local transactions take ordinary locks "+
 			"for a minute; make the debit the last update of its transaction", "err", cause)
 	}

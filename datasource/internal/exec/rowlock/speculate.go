@@ -48,56 +48,66 @@ type Speculator interface {
 // MaySpeculate reports whether a statement should run before its reservation is granted, because the rows are probably
 // free.
 func (l *Locker) MaySpeculate(keys lockkey.Set) bool {
-	all := &l.shared.speculations
-	return !keys.Empty() && l.requested == nil && !all.snapshots.Load() && !all.askFirst.has(keys)
+	state := &l.shared.speculations
+	if keys.Empty() || l.requested != nil {
+		return false
+	}
+	return !state.snapshots.Load() && !state.askFirst.has(keys)
 }
 
 // Speculate runs the statement and reserves its rows concurrently. If the rows are taken, it returns a *Taken, and the
 // caller must roll the statement back.
 func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Speculator) error {
-	all := &l.shared.speculations
-	n := int(all.running.Add(1))
-	defer all.running.Add(-1)
+	state := &l.shared.speculations
+	speculating := int(state.running.Add(1))
+	defer state.running.Add(-1)
+
 	// Under MaxConns, a waiter must give up its connection, which a statement blocked in the database cannot do. So at
 	// most a quarter of the connections may speculate.
-	if limit := l.source.Watch.MaxConns; limit > 0 && n > limit/4 {
+	if limit := l.source.Watch.MaxConns; limit > 0 && speculating > limit/4 {
 		if err := l.TryReserve(ctx, keys); err != nil {
 			return err
 		}
 		return statement.Run(ctx)
 	}
-	running, stop := context.WithCancelCause(ctx)
+
+	// Send the reservation in the background, and run the statement meanwhile.
+	runCtx, stopRun := context.WithCancelCause(ctx)
 	request := l.reservation(keys, 0)
-	answer := make(chan error, 1)
+	reply := make(chan error, 1)
 	go func() {
 		err := l.source.Optional.Reserver.ReserveLocks(ctx, request)
 		if errors.Is(err, rm.ErrLockConflict) {
-			all.askFirst.add(keys)
-			if err := l.queueWhileBlocked(running, request); errors.Is(err, rm.ErrDeadlock) {
-				stop(err)
+			state.askFirst.add(keys)
+			if err := l.queueWhileBlocked(runCtx, request); errors.Is(err, rm.ErrDeadlock) {
+				stopRun(err)
 			}
 		}
-		answer <- err
+		reply <- err
 	}()
-	err := statement.Run(running)
-	stop(nil)
-	reserveErr := <-answer
+	runErr := statement.Run(runCtx)
+	stopRun(nil)
+	reserveErr := <-reply
 	l.noteRequest(keys, reserveErr)
-	switch cause := context.Cause(running); {
-	case errors.Is(cause, rm.ErrDeadlock):
+
+	cause := context.Cause(runCtx)
+	switch {
+	case errors.Is(cause, rm.ErrDeadlock): // the statement was interrupted to end a deadlock
 		statement.Discard(ctx, cause)
 		return cause
-	case err != nil && ctx.Err() != nil:
-		statement.Fail(err)
-		return errors.Join(reserveErr, err)
-	case errors.Is(reserveErr, rm.ErrLockConflict) && !sqlerr.IsAny(err, driver.ErrBadConn, session.ErrMayRemain):
-		return &Taken{reserveErr, l.xid(), keys, l.plan}
+	case runErr != nil && ctx.Err() != nil: // the caller's context has ended
+		statement.Fail(runErr)
+		return errors.Join(reserveErr, runErr)
+	case errors.Is(reserveErr, rm.ErrLockConflict) && !sqlerr.IsAny(runErr, driver.ErrBadConn, session.ErrMayRemain):
+		// The rows are taken, and the statement can still be rolled back.
+		return &Taken{Conflict: reserveErr, XID: l.xid(), Keys: keys, plan: l.plan}
 	case reserveErr == nil && l.session.KnowsOfSnapshot():
-		all.snapshots.Store(true)
+		// The transaction's snapshot may be older than the grant.
+		state.snapshots.Store(true)
 		return retry.RanEarly
 	}
-	l.queues = reserveErr == nil || err != nil
-	return err
+	l.queues = reserveErr == nil || runErr != nil
+	return runErr
 }
 
 // queueWhileBlocked queues for the rows if the speculating statement is still running after blockedAfter. This makes
@@ -110,5 +120,6 @@ func (l *Locker) queueWhileBlocked(running context.Context, request rm.Reservati
 	ctx, p := StartPause(running, l.session, poolwatch.Waiter{XID: request.XID}, request.LockKey, false)
 	request.Wait = max(time.Until(l.deadline), 0)
 	request.HoldsLocks = true // the statement may have locked its row
-	return p.End(l.source.Optional.Reserver.ReserveLocks(ctx, request))
+	err := l.source.Optional.Reserver.ReserveLocks(ctx, request)
+	return p.End(err)
 }

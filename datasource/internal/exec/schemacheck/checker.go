@@ -80,16 +80,20 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 	if !c.tx.Restartable() { // the transaction's snapshot may hide a migration
 		probe.Outside = c.session.Outside()
 	}
+
 	c.session.Defer(session.Check{Probe: probe, Confirm: func(ctx context.Context, answers [][][]any) error {
 		if err := c.confirm(ctx, table, probe, answers); err != nil {
 			return err
 		}
-		if side, ok := probe.Outside.(*session.Outside); ok && side.Failed() && (need == meta.NeedReferences || !c.tx.Scope().LocksOnly) {
+		side, usedSide := probe.Outside.(*session.Outside)
+		sideFailed := usedSide && side.Failed()
+		if sideFailed && (need == meta.NeedReferences || !c.tx.Scope().LocksOnly) {
 			// The side connection has failed, so watch for the effects of a migration instead. That covers this
 			// statement only.
 			return unseen.arm(ctx, c.session, need)
 		}
-		if !probe.AdmitsDDL { // The table lock blocks DDL, so later statements and other transactions can rely on this check.
+		if !probe.AdmitsDDL {
+			// The table lock blocks DDL, so later statements and other transactions can rely on this check.
 			c.rely(table, need, probe)
 		}
 		return nil
@@ -101,9 +105,14 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 func (c *Checker) confirm(ctx context.Context, table *schema.Table, probe meta.Probe, answers [][][]any) error {
 	s := c.session
 	s.LearnLevel(probe.Isolation(answers))
-	if !s.LearnPath(probe.Session(answers)) {
-		if fresh, err := s.Dialect.Tables().Confirm(ctx, s.Catalog(), table, probe, answers); err != nil || fresh {
+	pathChanged := s.LearnPath(probe.Session(answers))
+	if !pathChanged {
+		upToDate, err := s.Dialect.Tables().Confirm(ctx, s.Catalog(), table, probe, answers)
+		if err != nil {
 			return err
+		}
+		if upToDate {
+			return nil
 		}
 	}
 	return fmt.Errorf("table %s: %w", table.Name, retry.SchemaChanged)

@@ -41,34 +41,49 @@ func (f *functionCache) clear() {
 
 // Function returns the effects of a called function. It reads them from the catalogue, and caches them for functionTTL.
 func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
-	f := &c.functions
-	f.mu.Lock()
-	cached, found := f.known[call]
-	f.mu.Unlock()
+	cache := &c.functions
+	cache.mu.Lock()
+	cached, found := cache.known[call]
+	cache.mu.Unlock()
 	if found && time.Since(cached.readAt) < functionTTL {
 		return cached.Function, nil
 	}
-	read, err := s.Dialect.Function(ctx, s.Catalog(), s.Source.Side.Try, call)
-	if err == nil && s.Source.LockReads {
-		read.Reads, err = meta.FunctionReads(ctx, s.Catalog(), s.Dialect.ID(), call)
-	}
-	if err == nil && s.Source.PresetReads {
-		read.Effects, err = meta.EffectsOf(ctx, s.Catalog(), s.Dialect.ID(), call)
-	}
+
+	function, err := readFunction(ctx, s, call)
 	if err != nil {
-		return read, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
+		return function, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
 	}
-	if read.Suspect {
+	if function.Suspect {
 		s.Source.Warnings.WarnContext(ctx, "the function "+call.Name+" may change rows, which a rollback does not restore",
-			"remedy", "run its statements one by one, or, "+read.Remedy)
+			"remedy", "run its statements one by one, or, "+function.Remedy)
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.known == nil || len(f.known) >= maxFunctions {
-		f.known = map[sqlparse.Call]cachedFunction{}
+
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	if cache.known == nil || len(cache.known) >= maxFunctions { // a full cache is simply emptied
+		cache.known = map[sqlparse.Call]cachedFunction{}
 	}
-	f.known[call] = cachedFunction{read, time.Now()}
-	return read, nil
+	cache.known[call] = cachedFunction{function, time.Now()}
+	return function, nil
+}
+
+// readFunction reads the effects of a function from the catalogue. It reads the details that protected queries need
+// only if the data source protects its queries.
+func readFunction(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
+	function, err := s.Dialect.Function(ctx, s.Catalog(), s.Source.Side.Try, call)
+	if err != nil {
+		return function, err
+	}
+	if s.Source.LockReads {
+		function.Reads, err = meta.FunctionReads(ctx, s.Catalog(), s.Dialect.ID(), call)
+		if err != nil {
+			return function, err
+		}
+	}
+	if s.Source.PresetReads {
+		function.Effects, err = meta.EffectsOf(ctx, s.Catalog(), s.Dialect.ID(), call)
+	}
+	return function, err
 }
 
 // Calls summarizes the possible effects of the functions that a statement calls.
@@ -92,22 +107,29 @@ func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse
 			return Calls{}, sqlparse.Refuse(call.Name+"(), which may refer to one of AT's own statements instead of the program's last one", "use "+instead)
 		}
 	}
-	var dynamic, catches bool
-	for i, calls := 0, st.Calls; i < len(calls); i++ {
+
+	var anyDynamicSQL, anyCatches bool
+	calls := st.Calls // grows as the loop finds nested calls
+	for i := 0; i < len(calls); i++ {
 		f, err := c.Function(ctx, s, calls[i])
-		if err != nil && !errors.Is(err, sidepool.ErrUnavailable) {
+		notInspected := errors.Is(err, sidepool.ErrUnavailable)
+		if err != nil && !notInspected {
 			return Calls{}, err
 		}
-		if f.Writes || f.Dynamic || err != nil {
+		if f.Writes || f.Dynamic || notInspected {
 			found.Unproven = sqlparse.Refuse("the function "+calls[i].Name+" may change rows that are not in the images",
 				"run its statements one by one, or, "+f.Remedy)
 		}
-		dynamic = dynamic || f.Dynamic
-		// An exception handler in the function would mistake a refused write for an ordinary failure, and hide it.
-		catches = catches || f.Catches
-		if f.Writes || dynamic && (catches || st.Kind != sqlparse.Read) {
+
+		// Only a plain query may run dynamic SQL, and only if no function has an exception handler. A handler would
+		// mistake a refused write for an ordinary failure, and hide it.
+		anyDynamicSQL = anyDynamicSQL || f.Dynamic
+		anyCatches = anyCatches || f.Catches
+		dynamicAllowed := st.Kind == sqlparse.Read && !anyCatches
+		if f.Writes || (anyDynamicSQL && !dynamicAllowed) {
 			return Calls{}, found.Unproven
 		}
+
 		found.Set = found.Set || f.Sets
 		for _, inner := range f.Calls {
 			if !slices.Contains(calls, inner) {

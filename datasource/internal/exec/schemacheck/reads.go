@@ -41,8 +41,10 @@ func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query 
 	ofTable := readCheck{table: table}
 	ofQuery := readCheck{table, maphash.String(querySeed, query)}
 	now := time.Now()
+
 	checks.mu.Lock()
-	due := checks.at.Get(ofQuery).IsZero() || now.Sub(checks.at.Get(ofTable)) >= readCheckInterval
+	isNewQuery := checks.at.Get(ofQuery).IsZero()
+	due := isNewQuery || now.Sub(checks.at.Get(ofTable)) >= readCheckInterval
 	checks.mu.Unlock()
 	if !due {
 		return nil

@@ -58,21 +58,21 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 	if err != nil {
 		return err
 	}
-	var other string
+	var unexpected string // a table with unexpected writes that no foreign key can have caused
 	for t, counts := range after {
-		written := counts.Plus(-1, u.before[t])
+		written := counts.Plus(-1, u.before[t]) // the difference between the two counts
 		if written.Rows == 0 || known[t.Name] || known[t.Root] {
 			continue
 		}
 		if u.mayCascade && written.Rows > written.Inserted { // a foreign key can cause updates and deletes
 			return u.migrated(t.Name)
 		}
-		other = t.Name
+		unexpected = t.Name
 	}
-	if other == "" {
+	if unexpected == "" {
 		return nil
 	}
-	return u.explain(ctx, s, other)
+	return u.explain(ctx, s, unexpected)
 }
 
 // checkUnexpectedWrite handles an unexpected write to otherTable. It returns nil if the known schema calls a function
@@ -85,8 +85,10 @@ func (u *UnseenWrites) explain(ctx context.Context, s *session.Session, other st
 	isKnown := func(caller meta.Caller) bool {
 		return slices.ContainsFunc(u.Tables, func(t *schema.Table) bool { return t.Name == caller.Name })
 	}
-	if slices.ContainsFunc(hidden, func(w meta.HiddenWrite) bool { return slices.ContainsFunc(w.Callers, isKnown) }) {
-		return nil
+	for _, write := range hidden {
+		if slices.ContainsFunc(write.Callers, isKnown) {
+			return nil
+		}
 	}
 	return u.migrated(other)
 }

@@ -25,7 +25,8 @@ func (s *Session) Catalog() Catalog { return Catalog{s} }
 func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	s := q.s
 	if q.needsSide(query) {
-		if rows, err := (&Outside{source: s.Source}).Query(ctx, query, args...); err == nil {
+		side := &Outside{source: s.Source}
+		if rows, err := side.Query(ctx, query, args...); err == nil {
 			return rows, nil
 		}
 		s.tx.readCatalog = true
@@ -49,8 +50,12 @@ func (s *Session) noteExplained(query string) {
 func (q Catalog) needsSide(query string) bool {
 	// EXPLAIN stays on the session's connection. It takes no snapshot, and on a side connection it would wait for
 	// migrations that may be waiting for this transaction.
-	own := strings.HasPrefix(query, "EXPLAIN") || strings.HasPrefix(query, "SHOW SESSION")
-	return q.s.Caps.CatalogSnapshots && q.s.tx.state != nil && q.s.Path() == "" && !own
+	if strings.HasPrefix(query, "EXPLAIN") || strings.HasPrefix(query, "SHOW SESSION") {
+		return false
+	}
+	s := q.s
+	inTransaction := s.tx.state != nil
+	return s.Caps.CatalogSnapshots && inTransaction && s.Path() == ""
 }
 
 // QueryBatch runs several catalogue queries in one round trip. It returns errors.ErrUnsupported if that is not
@@ -61,38 +66,48 @@ func (q Catalog) QueryBatch(ctx context.Context, queries []string, args [][]any)
 	for i, query := range queries {
 		batch[i] = dialect.Statement{SQL: query, Args: args[i]}
 	}
-	side := q.needsSide(queries[0])
-	mixed := slices.ContainsFunc(queries, func(query string) bool { return q.needsSide(query) != side })
+	onSide := q.needsSide(queries[0])
+	mixed := slices.ContainsFunc(queries, func(query string) bool { return q.needsSide(query) != onSide })
 	if p := s.Pipeline(); p == nil || mixed || !accepts(p, batch) {
 		return nil, errors.ErrUnsupported
 	}
-	if side {
-		err = s.Source.Side.Try(ctx, func(side dialect.Session) error {
-			return side.(*sidepool.Session).Commit(func(conn any) (err error) {
-				p := pipeline.Of(conn)
-				if p == nil || !accepts(p, batch) {
-					return errors.ErrUnsupported
-				}
-				answers, err = p.Queries(ctx, false, append(batch, dialect.Statement{SQL: "COMMIT"}))
-				return err
-			})
-		})
-		if err != nil { // the caller falls back to Query, which can do without a side connection
-			return nil, errors.ErrUnsupported
-		}
-		return answers[:len(queries)], nil
+	if onSide {
+		return q.queryBatchOnSide(ctx, batch)
 	}
+
 	if len(s.checks) > 0 {
 		// Deferred checks must be sent first, and their errors must not be mistaken for errors of the batch.
 		return nil, errors.ErrUnsupported
 	}
 	answers, err = s.send(ctx, batch)
-	if err == nil {
-		for _, query := range queries {
-			s.noteExplained(query)
-		}
+	if err != nil {
+		return answers, err
 	}
-	return answers, err
+	for _, query := range queries {
+		s.noteExplained(query)
+	}
+	return answers, nil
+}
+
+// queryBatchOnSide sends a batch on a side connection, followed by the COMMIT of that connection's transaction. It
+// returns errors.ErrUnsupported after any failure, so that the caller falls back to Query, which can do without a
+// side connection.
+func (q Catalog) queryBatchOnSide(ctx context.Context, batch []dialect.Statement) ([][][]any, error) {
+	var answers [][][]any
+	err := q.s.Source.Side.Try(ctx, func(side dialect.Session) error {
+		return side.(*sidepool.Session).Commit(func(conn any) (err error) {
+			p := pipeline.Of(conn)
+			if p == nil || !accepts(p, batch) {
+				return errors.ErrUnsupported
+			}
+			answers, err = p.Queries(ctx, false, append(batch, dialect.Statement{SQL: "COMMIT"}))
+			return err
+		})
+	})
+	if err != nil {
+		return nil, errors.ErrUnsupported
+	}
+	return answers[:len(batch)], nil // omit the result of COMMIT
 }
 
 // TakeCatalogSnapshot reports whether a catalogue query may have started the transaction's snapshot, because no side

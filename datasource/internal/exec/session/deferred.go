@@ -56,9 +56,7 @@ func (s *Session) Flush(ctx context.Context) error {
 // The queries must lock the tables whose checks are deferred, as the query for a before image does. writes is true if
 // the last query is the application's own write.
 func (s *Session) Carry(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
-	// A query built for a stale schema may fail. If that would abort a transaction that cannot restart, run the checks
-	// first.
-	if p := s.Pipeline(); s.deferred() && (s.Caps.ErrorAborts && !s.tx.state.Restartable() || p != nil && !accepts(p, queries)) {
+	if s.mustFlushBefore(queries) {
 		if err := s.Flush(ctx); err != nil {
 			return nil, err
 		}
@@ -66,31 +64,49 @@ func (s *Session) Carry(ctx context.Context, writes bool, queries ...dialect.Sta
 	return s.carry(ctx, writes, queries)
 }
 
+// mustFlushBefore reports whether there is deferred work that cannot share a round trip with the queries.
+func (s *Session) mustFlushBefore(queries []dialect.Statement) bool {
+	p := s.Pipeline()
+	if !s.deferred() {
+		return false
+	}
+	// A query built for a stale schema may fail. If that would abort a transaction that cannot restart, run the checks
+	// first.
+	if s.Caps.ErrorAborts && !s.tx.state.Restartable() {
+		return true
+	}
+	return p != nil && !accepts(p, queries)
+}
+
 // carry sends the queries together with the deferred work. Each probe is placed after the statement that locks its
 // table, so no DDL can run between the probe and the end of the transaction.
 func (s *Session) carry(ctx context.Context, writes bool, queries []dialect.Statement) ([][][]any, error) {
+	// The batch has three sections: the statements that lock tables, the queries, and the probes.
 	checks := s.TakeChecks()
 	batch := make([]dialect.Statement, 0, 8) // stays on the stack, because send copies it
 	for _, c := range checks {
-		if c.Probe.Lock != "" && !writes && (len(queries) == 0 || !c.Probe.ImageLocks) {
+		lockedByQueries := writes || (len(queries) > 0 && c.Probe.ImageLocks)
+		if c.Probe.Lock != "" && !lockedByQueries {
 			batch = append(batch, dialect.Statement{SQL: c.Probe.Lock})
 		}
 	}
-	first := len(batch)
+	queriesAt := len(batch)
 	batch = append(batch, queries...)
+	probesAt := len(batch)
 	for _, c := range checks {
 		for _, query := range c.Probe.Queries {
 			batch = append(batch, dialect.Statement{SQL: query})
 		}
 	}
+
 	answers, err := s.send(ctx, batch)
 	if err != nil {
 		return nil, err
 	}
-	if err := Confirm(ctx, checks, answers[first+len(queries):]); err != nil {
+	if err := Confirm(ctx, checks, answers[probesAt:]); err != nil {
 		return nil, err
 	}
-	return answers[first : first+len(queries)], nil
+	return answers[queriesAt:probesAt], nil
 }
 
 // Confirm evaluates each check, and returns the first error. answers must begin with the results of the checks' probe
@@ -122,12 +138,21 @@ func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers 
 	// After an error, BEGIN stays due, because it may be the statement that failed. A second BEGIN can commit
 	// implicitly, but there are no changes yet that it could commit.
 	s.NoteSent(s.BeginDue() && err != nil)
-	for i := 0; i < len(batch) && !together && err == nil; i++ {
-		var rows [][]any
-		rows, err = s.Driver.Query(ctx, batch[i].SQL, batch[i].Args...)
-		answers = append(answers, rows)
+	if err != nil {
+		return answers, err
 	}
-	return answers, err
+	if together {
+		return answers, nil
+	}
+
+	for _, statement := range batch {
+		rows, err := s.Driver.Query(ctx, statement.SQL, statement.Args...)
+		answers = append(answers, rows)
+		if err != nil {
+			return answers, err
+		}
+	}
+	return answers, nil
 }
 
 // End sends statement, COMMIT or ROLLBACK, for a transaction whose BEGIN was deferred. It does nothing if BEGIN was
@@ -142,11 +167,13 @@ func (s *Session) End(ctx context.Context, statement string) error {
 	}
 	s.begin = begun
 	if statement == "ROLLBACK" {
-		caller := ctx
+		// Detach the context from the caller's, and cancel it CleanupWait after the caller's context has ended.
+		callerCtx := ctx
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithCancel(context.WithoutCancel(ctx))
+		ctx, cancel = context.WithCancel(context.WithoutCancel(callerCtx))
 		defer cancel()
-		defer context.AfterFunc(caller, func() { time.AfterFunc(config.CleanupWait, cancel) })()
+		stopWatching := context.AfterFunc(callerCtx, func() { time.AfterFunc(config.CleanupWait, cancel) })
+		defer stopWatching()
 	}
 	return s.Pipeline().End(ctx, statement)
 }

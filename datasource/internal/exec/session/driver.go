@@ -75,18 +75,21 @@ type Request struct {
 	Query bool
 	// Parsed is set for a prepared statement, whose meaning was fixed when it was prepared.
 	Parsed *sqlparse.Statement
-	// Prepared is true if the application has prepared the statement. Stepwise prevents sending the statement in the
-	// same round trip as its image queries.
-	Prepared, Stepwise bool
+	// Prepared is true if the application has prepared the statement.
+	Prepared bool
+	// Stepwise prevents sending the statement in the same round trip as its image queries.
+	Stepwise bool
 }
 
 // Command returns a Command that runs the request as the application wrote it. fetch is used if the caller expects rows
 // and the statement can return any.
 func (r Request) Command(fetch Fetch) Command {
-	switch st := r.Parsed; {
-	case plan.Writes(st) && st.Returns && st.Kind != sqlparse.Insert:
+	st := r.Parsed
+	writes := plan.Writes(st)
+	switch {
+	case writes && st.Returns && st.Kind != sqlparse.Insert:
 		fetch = Buffer // not every driver counts the rows of a write with RETURNING
-	case !r.Query, plan.Writes(st) && !st.Returns:
+	case !r.Query, writes && !st.Returns:
 		fetch = Discard
 	}
 	return Command{Statement: dialect.Statement{SQL: cmp.Or(r.Parsed.Rewritten, r.SQL), Args: r.Args}, Fetch: fetch}

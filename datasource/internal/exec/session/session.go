@@ -122,17 +122,20 @@ func (s *Session) CountWrites(ctx context.Context, work func() error) (dialect.W
 	if !counts {
 		return dialect.Writes{}, work()
 	}
+
 	before, err := counter.Written(ctx, s)
-	before.Statements -= s.writes
-	if err == nil {
-		err = work()
-	}
 	if err != nil {
 		return dialect.Writes{}, err
 	}
+	before.Statements -= s.writes
+
+	if err := work(); err != nil {
+		return dialect.Writes{}, err
+	}
+
 	after, err := counter.Written(ctx, s)
 	after.Statements -= s.writes
-	return after.Plus(-1, before), err
+	return after.Plus(-1, before), err // after minus before
 }
 
 // Replaced records that the driver has closed the connection, and will open another.

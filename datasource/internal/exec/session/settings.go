@@ -88,8 +88,11 @@ func (s *Session) Watch(query string) (migrates bool) {
 	if IsPlain(s.Dialect.ID(), query) && !strings.Contains(query, "search_path") { // a SELECT may call set_config
 		return false
 	}
+
 	s.settings.unsettled = true
-	s.settings.customized = s.settings.customized || s.Source.CommittedReads && s.LeavesState(query)
+	if !s.settings.customized && s.Source.CommittedReads {
+		s.settings.customized = s.LeavesState(query)
+	}
 	s.settings.defaultLevel = ""
 	s.Driver.ForgetPrepared()
 	s.DoubtPath()
@@ -133,14 +136,19 @@ func (s *Session) QuoteMode() sqlparse.Mode { return s.settings.quoting.mode }
 // ReadQuoteMode asks the server how the session interprets quotes and backslashes. It skips the request if the mode is
 // already known, or makes no difference to query.
 func (s *Session) ReadQuoteMode(ctx context.Context, query string) error {
-	if s.settings.quoting.known || !strings.Contains(query, `"`) && !sqlparse.DependsOnMode(query) {
+	if s.settings.quoting.known {
+		return nil
+	}
+	modeMatters := strings.Contains(query, `"`) || sqlparse.DependsOnMode(query)
+	if !modeMatters {
 		return nil
 	}
 	mode, err := s.Dialect.QuoteMode(ctx, s)
-	if err == nil {
-		s.settings.quoting = quoting{mode: mode, known: true}
+	if err != nil {
+		return err
 	}
-	return err
+	s.settings.quoting = quoting{mode: mode, known: true}
+	return nil
 }
 
 // SharesArgs reports whether each statement of a multi-statement text takes its arguments from the start of the list.

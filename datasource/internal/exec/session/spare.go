@@ -42,7 +42,9 @@ func (s *Session) OnSpare(ctx context.Context, work func(context.Context) error)
 		s.Driver = spare
 		return work(bounded)
 	})
-	if err != nil && bounded.Err() != nil && ctx.Err() == nil {
+
+	timedOut := err != nil && bounded.Err() != nil && ctx.Err() == nil
+	if timedOut {
 		return fmt.Errorf("%w: %v", sidepool.ErrUnavailable, err)
 	}
 	return err

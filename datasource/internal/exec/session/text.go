@@ -37,21 +37,29 @@ func IsPlain(d schema.Dialect, query string) bool {
 // IsDDL reports whether a text consists only of schema or maintenance statements, and so changes no individual rows.
 func (s *Session) IsDDL(query string) bool {
 	verbs, err := sqlparse.Verbs(s.Dialect.ID(), query)
-	return err == nil && len(verbs) > 0 && !slices.ContainsFunc(verbs, func(verb string) bool {
-		return !slices.Contains(ddlVerbs, sqlparse.Verb(s.Dialect.ID(), verb))
-	})
+	if err != nil || len(verbs) == 0 {
+		return false
+	}
+	for _, words := range verbs {
+		if !slices.Contains(ddlVerbs, sqlparse.Verb(s.Dialect.ID(), words)) {
+			return false
+		}
+	}
+	return true
 }
 
 // EndsTransaction reports whether a text begins or ends a transaction, either explicitly or by an implicit commit, as
 // DDL does on MySQL.
 func (s *Session) EndsTransaction(query string) bool {
-	switch verb := sqlparse.Verb(s.Dialect.ID(), query); verb {
+	verb := sqlparse.Verb(s.Dialect.ID(), query)
+	switch verb {
 	case "BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT", "XA":
 		return true
-	default:
-		return !s.Caps.TransactionalDDL && !makesTemporary.MatchString(query) &&
-			(verb == "TRUNCATE" || verb == "LOCK" || slices.Contains(ddlVerbs, verb))
 	}
+	if s.Caps.TransactionalDDL || makesTemporary.MatchString(query) { // no implicit commit
+		return false
+	}
+	return verb == "TRUNCATE" || verb == "LOCK" || slices.Contains(ddlVerbs, verb)
 }
 
 // LeavesState reports whether a text may change the session in a way that outlasts the transaction, for example by
@@ -65,8 +73,12 @@ func (s *Session) LeavesState(query string) bool {
 	if IsPlain(s.Dialect.ID(), query) {
 		return false
 	}
+
 	verbs, err := sqlparse.Verbs(s.Dialect.ID(), query)
-	return err != nil || slices.ContainsFunc(verbs, func(words string) bool {
+	if err != nil { // assume the worst of a text that cannot be split into statements
+		return true
+	}
+	return slices.ContainsFunc(verbs, func(words string) bool {
 		local := s.Caps.TransactionalSettings && strings.HasPrefix(words, "SET LOCAL")
 		verb := sqlparse.Verb(s.Dialect.ID(), words)
 		return !local && !slices.Contains(statelessVerbs, verb) && !slices.Contains(ddlVerbs, verb)

@@ -66,10 +66,13 @@ func (s *Session) KnowsOfSnapshot() bool {
 // if the level remains unknown.
 func (s *Session) UsesSnapshot(ctx context.Context) bool {
 	d, ok := s.Dialect.(dialect.ImageReturner)
-	if ok && s.tx.level == "" && !s.tx.state.Failed() {
+	if !ok {
+		return false
+	}
+	if s.tx.level == "" && !s.tx.state.Failed() {
 		s.tx.level, _ = d.Isolation(ctx, s)
 	}
-	return ok && (s.tx.level == "" || s.KnowsOfSnapshot())
+	return s.tx.level == "" || s.KnowsOfSnapshot()
 }
 
 // PhantomLevel returns the name of the isolation level if that level lets other transactions insert rows that a locking

@@ -35,25 +35,33 @@ func readBefore(ctx context.Context, s *Step, t plan.Target) (b before, err erro
 	if err != nil {
 		return b, fmt.Errorf("before image of table %s: %w", t.Table.Name, wrap.Unanswered(err))
 	}
-	err = checkBefore(ctx, s, t, b.rows)
-	if err == nil {
-		b.cascade, err = findCascade(ctx, s, t, b.rows)
+	if err := checkBefore(ctx, s, t, b.rows); err != nil {
+		return b, err
 	}
-	if err == nil && (s.Strategy == plan.Images || s.Strategy == plan.ImageReturning) && len(b.rows.Rows) < max(len(s.KnownRows().Rows), 1) {
-		err = s.expectLateRows(ctx)
+	b.cascade, err = findCascade(ctx, s, t, b.rows)
+	if err != nil {
+		return b, err
 	}
-	return b, err
+
+	if s.Strategy == plan.Images || s.Strategy == plan.ImageReturning {
+		expectedRows := max(len(s.KnownRows().Rows), 1)
+		if len(b.rows.Rows) < expectedRows {
+			return b, s.expectLateRows(ctx)
+		}
+	}
+	return b, nil
 }
 
 // checkBefore refuses a statement whose before image is too large to record, holds deleted rows that a rollback could
 // not insert again, or shows that a primary key would change.
-func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) (err error) {
-	err = s.Journal.CheckSize(t.Table, rows)
-	if err == nil && t.Statement.Kind == sqlparse.Delete {
-		err = s.Session.Source.UndoLog.CheckRestorable(t.Table, rows)
-	}
-	if err != nil {
+func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) error {
+	if err := s.Journal.CheckSize(t.Table, rows); err != nil {
 		return err
+	}
+	if t.Statement.Kind == sqlparse.Delete {
+		if err := s.Session.Source.UndoLog.CheckRestorable(t.Table, rows); err != nil {
+			return err
+		}
 	}
 	return checkKeysStay(ctx, s, t, rows)
 }
@@ -65,21 +73,33 @@ func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 // that case lockBefore takes a weaker lock, and removes the assignments that change nothing from the returned target.
 func lockBefore(ctx context.Context, s *Step, t plan.Target) (plan.Target, image.Image, error) {
 	columns := image.SharedColumns(t.Table)
-	cascades := func(rows image.Image) bool { return len(withoutKept(s, t, rows).Cascades()) > 0 }
-	if s.caps.ReturnsImages && t.View == nil && len(t.Table.Triggers) == 0 && len(t.Cascades()) > 0 && !cascades(image.Image{}) {
+	// stillCascades reports whether foreign keys may act, even without the assignments that leave rows unchanged.
+	stillCascades := func(rows image.Image) bool { return len(withoutKept(s, t, rows).Cascades()) > 0 }
+
+	plainTable := t.View == nil && len(t.Table.Triggers) == 0
+	mayAvoidCascades := s.caps.ReturnsImages && plainTable && len(t.Cascades()) > 0 && !stillCascades(image.Image{})
+	if mayAvoidCascades {
 		query := s.Matching(t, columns) // The first read takes no lock, because upgrading a lock later could deadlock.
 		values, err := s.Session.Query(ctx, query.SQL, query.Args...)
 		if err != nil {
 			return t, image.Image{}, err
 		}
 		rows, err := decodeTarget(ctx, s, t, columns, values, 0)
-		if err == nil && !cascades(rows) {
-			rows, err = readMatching(ctx, s, withoutKept(s, t, rows), columns)
+		if err != nil {
+			return t, rows, err
 		}
-		if err != nil || !cascades(rows) {
-			return withoutKept(s, t, rows), rows, err
+		if !stillCascades(rows) {
+			// Take the weaker lock, and check again, because the rows may have changed since the first read.
+			rows, err = readMatching(ctx, s, withoutKept(s, t, rows), columns)
+			if err != nil {
+				return t, rows, err
+			}
+			if !stillCascades(rows) {
+				return withoutKept(s, t, rows), rows, nil
+			}
 		}
 	}
+
 	rows, err := readMatching(ctx, s, t, columns)
 	return t, rows, err
 }
@@ -92,18 +112,20 @@ func withoutKept(s *Step, t plan.Target, rows image.Image) plan.Target {
 	st.SetTo = nil
 	for i, name := range t.Statement.Set {
 		to := t.Statement.SetTo[i]
-		kept := to.Kind == sqlparse.ValueSame
+		isNoop := to.Kind == sqlparse.ValueSame
 		if value := dialect.Plain(s.Given(to)); value != nil {
 			c, _ := t.Table.Column(name)
-			switch stored, err := s.dialect.Stored(c, value); stored.(type) {
-			case string, int32, int64, image.UUID:
-				kept = err == nil && !slices.ContainsFunc(rows.Rows, func(row image.Row) bool {
+			stored, err := s.dialect.Stored(c, value)
+			switch stored.(type) {
+			case string, int32, int64, image.UUID: // only values of these types are compared
+				hasOtherValue := func(row image.Row) bool {
 					f, _ := row.Field(name)
 					return f.Value != stored
-				})
+				}
+				isNoop = err == nil && !slices.ContainsFunc(rows.Rows, hasOtherValue)
 			}
 		}
-		if !kept {
+		if !isNoop {
 			st.Set = append(st.Set, name)
 			st.SetTo = append(st.SetTo, to)
 		}
@@ -133,8 +155,10 @@ func decodeTarget(ctx context.Context, s *Step, t plan.Target, columns []schema.
 		values = slices.DeleteFunc(slices.Clone(values), func(row []any) bool { return row[key] == nil })
 	}
 	rows, err := s.Reader.Decode(t.Named(), columns, values, offset)
+	if err != nil {
+		return rows, err
+	}
 	switch {
-	case err != nil:
 	case s.Statement.Joined != nil:
 		return distinct(t.Table, rows)
 	case t.View != nil:
@@ -144,7 +168,7 @@ func decodeTarget(ctx context.Context, s *Step, t plan.Target, columns []schema.
 		}
 		return s.Reader.ByKeys(ctx, t.Table, keys)
 	}
-	return rows, err
+	return rows, nil
 }
 
 // without returns the rows whose primary keys do not occur in others. The result has no duplicates.
@@ -187,7 +211,8 @@ func checkKeysStay(ctx context.Context, s *Step, t plan.Target, rows image.Image
 			})
 		}
 		value := dialect.Plain(s.Given(t.Statement.SetTo[i]))
-		if _, isTime := value.(time.Time); isTime || s.caps.ReturnsImages && !stays(value) {
+		_, isTime := value.(time.Time)
+		if isTime || (s.caps.ReturnsImages && !stays(value)) {
 			// The stored value depends on how the driver encodes the argument and on the column's type, so let the
 			// database convert it.
 			written, err := s.Session.Query(ctx, "SELECT "+image.SelectArgument(s.dialect.ID(), c), value)

@@ -89,9 +89,10 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 			return nil, err
 		}
 		keys, err := c.watchSecured(ctx, parent)
-		if err == nil {
-			keys, err = s.references().Referenced(ctx, parent.table, parent.rows, keys)
+		if err != nil {
+			return nil, err
 		}
+		keys, err = s.references().Referenced(ctx, parent.table, parent.rows, keys)
 		if err != nil {
 			return nil, err
 		}
@@ -130,8 +131,11 @@ func (c *cascade) add(set rowSet) {
 	}
 }
 
-// rowFilter removes duplicate rows. Each map key is the name of a list and the primary key of a row in that list.
-type rowFilter map[[2]string]bool
+// rowFilter removes duplicate rows from several named lists.
+type rowFilter map[listedRow]bool
+
+// listedRow identifies a row by the name of its list, and by a text that encodes its primary key.
+type listedRow struct{ list, primaryKey string }
 
 // pass adds the rows of set to the named list, and returns the rows that the list did not contain yet.
 func (f *rowFilter) pass(list string, set rowSet) (fresh []image.Row) {
@@ -139,10 +143,10 @@ func (f *rowFilter) pass(list string, set rowSet) (fresh []image.Row) {
 		*f = rowFilter{}
 	}
 	for _, row := range set.rows.Rows {
-		id := [2]string{list}
+		id := listedRow{list: list}
 		for _, name := range set.table.PrimaryKey {
 			field, _ := row.Field(name)
-			id[1] += fmt.Sprintf("%T %#[1]v,", field.Value)
+			id.primaryKey += fmt.Sprintf("%T %#[1]v,", field.Value)
 		}
 		if !(*f)[id] {
 			(*f)[id] = true
@@ -155,27 +159,33 @@ func (f *rowFilter) pass(list string, set rowSet) (fresh []image.Row) {
 // readChildren reads and locks the rows that one foreign key changes when the parent rows change. It refuses the
 // statement if a rollback could not undo that change of the child table.
 func readChildren(ctx context.Context, s *Step, parent rowSet, key schema.Reference) (child rowSet, err error) {
-	action := "ON UPDATE"
 	change := plan.Cascaded(key, parent.updated)
-	if parent.updated == nil {
-		action = "ON DELETE"
-	}
-	what := fmt.Sprintf("rows of table %s refer to rows of table %s, with which the foreign key changes them (%s)",
-		schema.FullName(key.Schema, key.Table), parent.table.Name, action)
-	table, err := s.lookupChild(ctx, key)
-	if err == nil {
-		err = plan.Target{Table: table, Statement: change}.CheckUndoable()
-	}
+	table, err := s.lookupUndoableChild(ctx, key, change)
 	s.RefusedByCache = err != nil
 	if err != nil {
-		return child, fmt.Errorf("%s: %w", what, err)
+		action := "ON UPDATE"
+		if parent.updated == nil {
+			action = "ON DELETE"
+		}
+		return child, fmt.Errorf("rows of table %s refer to rows of table %s, with which the foreign key changes them (%s): %w",
+			schema.FullName(key.Schema, key.Table), parent.table.Name, action, err)
 	}
+
 	if err := s.readSettings(ctx, table); err != nil {
 		return child, err
 	}
 	s.Verify(table, change.Set)
 	rows, err := s.Reader.ForChange(table, change.Set).Referring(ctx, parent.table, parent.rows, key, table, image.Columns(table))
 	return rowSet{table, rows, change.Set}, err
+}
+
+// lookupUndoableChild calls lookupChild, and returns a refusal if a rollback could not undo change in the child table.
+func (s *Step) lookupUndoableChild(ctx context.Context, key schema.Reference, change *sqlparse.Statement) (*schema.Table, error) {
+	table, err := s.lookupChild(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	return table, plan.Target{Table: table, Statement: change}.CheckUndoable()
 }
 
 // lookupChild returns the child table of a foreign key, which is the table that holds the referring rows.
@@ -192,12 +202,17 @@ func (s *Step) lookupChild(ctx context.Context, key schema.Reference) (*schema.T
 // constraint does apply to new writes.
 func checkUnproven(ctx context.Context, s *Step, set rowSet) error {
 	for _, constraint := range set.table.Unproven {
-		if set.updated != nil && !slices.ContainsFunc(constraint.Columns, func(c string) bool { return slices.Contains(set.updated, c) }) {
+		isUpdated := func(column string) bool { return slices.Contains(set.updated, column) }
+		affected := set.updated == nil || slices.ContainsFunc(constraint.Columns, isUpdated)
+		if !affected {
 			continue
 		}
 		keys, err := rowread.Keys(set.table, set.rows)
-		if err != nil || len(keys) == 0 {
+		if err != nil {
 			return err
+		}
+		if len(keys) == 0 {
+			return nil
 		}
 		where, args := s.dialect.WhereKeys("", set.table, keys)
 		found, err := s.Session.Query(ctx, "SELECT 1 FROM "+set.table.Quoted(s.dialect.ID())+" AS "+s.dialect.Quote("qiao:row")+

@@ -38,12 +38,16 @@ func (c *cascade) recordRows(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c.updates {
-			err = recorder.Record(set.table, d.gone, image.Image{})
-		} else {
+
+		var goneErr error
+		if c.updates { // the missing rows have new primary keys
+			goneErr = recorder.Record(set.table, d.gone, image.Image{})
+		} else { // deleted rows are recorded after all updates
 			deleted = append(deleted, rowSet{table: set.table, rows: d.gone})
 		}
-		if err := cmp.Or(err, c.checkRestorable(set.table, d), recorder.Record(set.table, d.was, d.is)); err != nil {
+		restoreErr := c.checkRestorable(set.table, d)
+		updateErr := recorder.Record(set.table, d.was, d.is)
+		if err := cmp.Or(goneErr, restoreErr, updateErr); err != nil {
 			return err
 		}
 	}
@@ -61,12 +65,16 @@ func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 	refuse := func(why string) error {
 		return sqlparse.Refuse("foreign keys change rows of table "+table.Name+", and "+why, "change or delete those rows first")
 	}
-	cascades := map[bool]bool{}
+	var sawCascade, sawOtherAction bool
 	for _, e := range c.edges {
-		acted := e.rekeys() && len(d.gone.Rows) > 0 || differ(d.was, d.is, e.key.Columns)
-		if e.child.table.FullName() != table.FullName() || !acted {
+		if e.child.table.FullName() != table.FullName() {
 			continue
 		}
+		changedKeys := e.rekeys() && len(d.gone.Rows) > 0
+		if !changedKeys && !differ(d.was, d.is, e.key.Columns) {
+			continue
+		}
+
 		action := e.key.OnUpdate
 		if e.parent.updated == nil {
 			action = e.key.OnDelete
@@ -74,9 +82,13 @@ func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 		if action == schema.SetDefault && e.rekeys() {
 			return refuse("SET DEFAULT gives them another primary key")
 		}
-		cascades[action == schema.Cascade] = true
+		if action == schema.Cascade {
+			sawCascade = true
+		} else {
+			sawOtherAction = true
+		}
 	}
-	if c.updates && len(cascades) > 1 {
+	if c.updates && sawCascade && sawOtherAction {
 		// With mixed actions, a rollback would find rows that match neither the before image nor the after image.
 		return refuse("one key cascades while another takes their references away")
 	}
@@ -89,7 +101,8 @@ func differ(was, is image.Image, columns []string) bool {
 	for i, row := range was.Rows {
 		for _, column := range columns {
 			before, _ := row.Field(column)
-			if after, _ := is.Rows[i].Field(column); !image.Equal(before.Value, after.Value) {
+			after, _ := is.Rows[i].Field(column)
+			if !image.Equal(before.Value, after.Value) {
 				return true
 			}
 		}
@@ -108,22 +121,34 @@ func (c *cascade) lockRekeyed(ctx context.Context) error {
 	if len(edges) == 0 {
 		return nil
 	}
+
 	own := edges[0].parent // Start from the statement's rows, whose keys cannot have changed.
 	after, err := readAfter(ctx, c.step, own.table, own.rows)
 	if err != nil {
 		return err
 	}
-	now := map[string]image.Image{own.id(): after}
+	currentRows := map[string]image.Image{own.id(): after} // by rowSet.id
 	for _, e := range edges {
-		child := e.child.table
-		rows, err := c.step.Reader.Referring(ctx, e.parent.table, now[e.parent.id()], e.key, child, image.Columns(child))
-		if err == nil && e.rekeys() {
-			err = c.step.Journal.Locks.Add(child, rows)
-		}
+		rows, err := c.followEdge(ctx, e, currentRows[e.parent.id()])
 		if err != nil {
-			return fmt.Errorf("rows of table %s that got another primary key: %w", child.Name, err)
+			return fmt.Errorf("rows of table %s that got another primary key: %w", e.child.table.Name, err)
 		}
-		now[e.child.id()] = image.Image{Table: rows.Table, Rows: append(now[e.child.id()].Rows, rows.Rows...)}
+		childID := e.child.id()
+		currentRows[childID] = image.Image{Table: rows.Table, Rows: append(currentRows[childID].Rows, rows.Rows...)}
 	}
 	return nil
+}
+
+// followEdge reads the child rows that now refer to parentRows. If the foreign key changes their primary keys, it
+// also adds their lock keys to the journal.
+func (c *cascade) followEdge(ctx context.Context, e edge, parentRows image.Image) (image.Image, error) {
+	child := e.child.table
+	rows, err := c.step.Reader.Referring(ctx, e.parent.table, parentRows, e.key, child, image.Columns(child))
+	if err != nil {
+		return rows, err
+	}
+	if e.rekeys() {
+		return rows, c.step.Journal.Locks.Add(child, rows)
+	}
+	return rows, nil
 }

@@ -42,7 +42,7 @@ func (c *cascade) watchSecured(ctx context.Context, parent rowSet) ([]schema.Ref
 		if err != nil {
 			return nil, err
 		}
-		c.secured = append(c.secured, securedTable{key.Schema, key.Table, changed})
+		c.secured = append(c.secured, securedTable{schema: key.Schema, name: key.Table, changed: changed})
 	}
 	return keys, nil
 }

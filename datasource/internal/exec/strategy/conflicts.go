@@ -1,7 +1,6 @@
 package strategy
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -27,12 +26,13 @@ type conflicts struct {
 	// certain is the subset of rows that definitely conflict, because an exact search in a non-partial index found
 	// them.
 	certain image.Image
-	// found is the set of INSERT rows for which any search found an existing row. exact is the same set for exact
-	// searches only.
-	found, exact map[int]bool
+	// found is the set of INSERT rows for which any search found an existing row.
+	found map[int]bool
+	// foundExactly is the set of INSERT rows for which an exact search found an existing row.
+	exact map[int]bool
 	// hits lists the searches that found a row.
 	hits []plan.Conflict
-	// met maps each INSERT row to the existing rows that its searches found.
+	// existingByInsertRow maps each INSERT row to the existing rows that its searches found.
 	met map[int][]image.Row
 }
 
@@ -66,7 +66,12 @@ func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, loc
 	d := s.dialect
 	table := s.Targets[0].Table
 	columns := image.Columns(table)
-	c = conflicts{rows: image.Image{Table: table.FullName()}, found: map[int]bool{}, exact: map[int]bool{}, met: map[int][]image.Row{}}
+	c = conflicts{
+		rows:  image.Image{Table: table.FullName()},
+		found: map[int]bool{},
+		exact: map[int]bool{},
+		met:   map[int][]image.Row{},
+	}
 	for chunk := range slices.Chunk(searches, SearchesPerQuery) {
 		query := conflictQuery(s, chunk, d.SelectList("", columns), lock)
 		values, err := s.Reader.Session.Query(ctx, query.SQL, query.Args...)
@@ -77,13 +82,14 @@ func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, loc
 		if err != nil {
 			return c, err
 		}
+
 		hit := make([]bool, len(chunk))
 		for i, row := range rows.Rows {
-			n, _ := dialect.Int(values[i][0])
-			search := chunk[n]
+			searchIndex, _ := dialect.Int(values[i][0]) // see SearchQuery
+			search := chunk[searchIndex]
 			c.met[search.Row] = append(c.met[search.Row], row)
-			if !hit[n] {
-				hit[n] = true
+			if !hit[searchIndex] {
+				hit[searchIndex] = true
 				c.hits = append(c.hits, search)
 			}
 			c.found[search.Row] = true
@@ -110,22 +116,32 @@ func lockConflicts(ctx context.Context, s *Step) (conflicts, error) {
 		return *s.foreseen, nil
 	}
 	table := s.Targets[0].Table
-	first := true
+	levelChecked := false
 	for _, search := range s.Conflicts {
 		if search.Inexact == nil {
 			continue
 		}
-		if first {
-			if level, err := s.phantomLevel(ctx); err != nil || level != "" {
-				return conflicts{}, cmp.Or(err, search.Inexact)
+		refusal := search.Inexact
+
+		if !levelChecked {
+			level, err := s.phantomLevel(ctx)
+			if err != nil {
+				return conflicts{}, err
 			}
-			first = false
+			if level != "" {
+				return conflicts{}, refusal
+			}
+			levelChecked = true
 		}
+
 		where, args := search.Where(s.dialect, table, nil)
 		excess, err := s.Session.Query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s LIMIT 1 OFFSET %d",
 			table.Quoted(s.dialect.ID()), where, maxInexact), args...)
-		if err != nil || len(excess) > 0 {
-			return conflicts{}, cmp.Or(err, search.Inexact)
+		if err != nil {
+			return conflicts{}, err
+		}
+		if len(excess) > 0 {
+			return conflicts{}, refusal
 		}
 	}
 	return findConflicts(ctx, s, s.Conflicts)

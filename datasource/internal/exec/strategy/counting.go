@@ -22,15 +22,22 @@ func checkUpdateCount(ctx context.Context, s *Step, b before, after image.Image,
 		return nil
 	}
 	changed, err := image.Changed(b.Table, b.rows, after)
-	if err != nil || count <= changed {
+	if err != nil {
 		return err
 	}
-	found, err := s.Session.Source.CountsFound(ctx)
+	if count <= changed {
+		return nil
+	}
+
+	countsMatched, err := s.Session.Source.CountsFound(ctx)
 	if s.Session.Source.TrialImpossible(err) {
-		found, err = probeCounting(ctx, s, b.Table, after)
+		countsMatched, err = probeCounting(ctx, s, b.Table, after)
 	}
-	if err != nil || found {
+	if err != nil {
 		return err
+	}
+	if countsMatched {
+		return nil
 	}
 	return journal.RowsMoved(b.Table, "%d rows changed, %d of the imaged ones did", count, changed)
 }

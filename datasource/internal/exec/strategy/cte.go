@@ -19,9 +19,10 @@ import (
 // plan.WritableCTE strategy.
 type cteWriter struct {
 	plan.Target
-	// locked holds the rows that were read and locked before the statement. missed holds the rows that the last run
-	// changed although they were not in locked.
-	locked, missed image.Image
+	// locked holds the rows that were read and locked before the statement.
+	locked image.Image
+	// notLocked holds the rows that the last run changed although they were not in locked.
+	missed image.Image
 	// cascade holds the rows that foreign keys may change along with the locked rows. It may be nil.
 	cascade *cascade
 	changes changesByKind
@@ -53,16 +54,21 @@ func writableCTE(ctx context.Context, s *Step) (session.Result, error) {
 		if err != nil {
 			return session.Result{}, err
 		}
+
 		result, err := runCTE(ctx, s, cte, writers)
-		again := errors.Is(err, errNotLocked) || s.dialect.Classify(err).Is(dialect.ConcurrentUpdate)
-		if again {
+		runAgain := errors.Is(err, errNotLocked) || s.dialect.Classify(err).Is(dialect.ConcurrentUpdate)
+		if runAgain {
+			// Rerun returns nil if the retry policy allows another run.
 			err = s.Rerun(ctx, retry.ConcurrentUpdate, fmt.Errorf("%w: %w", journal.ErrRowsMoved, err), checkpoint)
 		}
-		if err == nil {
-			err = checkpoint.Release(ctx)
-		}
-		if err != nil || !again {
+		if err != nil {
 			return result, err
+		}
+		if err := checkpoint.Release(ctx); err != nil {
+			return result, err
+		}
+		if !runAgain {
+			return result, nil
 		}
 	}
 }
@@ -70,21 +76,25 @@ func writableCTE(ctx context.Context, s *Step) (session.Result, error) {
 // runCTE runs the rewritten statement once and records its changes. The result contains only the rows that the
 // application's original statement would have returned.
 func runCTE(ctx context.Context, s *Step, cte dialect.CTE, writers []*cteWriter) (session.Result, error) {
-	out, err := s.send(ctx, session.Command{Statement: dialect.Statement{SQL: cte.SQL, Args: s.Request.Args}, Fetch: session.Buffer, Extra: cte.Extra})
+	statement := dialect.Statement{SQL: cte.SQL, Args: s.Request.Args}
+	out, err := s.send(ctx, session.Command{Statement: statement, Fetch: session.Buffer, Extra: cte.Extra})
 	if err != nil {
 		return session.Result{}, err
 	}
+
 	for _, w := range writers {
 		w.changes = changesByKind{}
 	}
-	visible := map[int]bool{}
+	visible := map[int]bool{} // the indexes of the result rows that the application gets
 	for i, extra := range out.Extra {
 		row, err := cte.Decode(extra)
-		if err == nil && row.Kind != 0 {
-			err = checkOrigin(s.Targets[row.Table].Table, [][]any{{row.OID}}, 0)
-		}
 		if err != nil {
 			return session.Result{}, err
+		}
+		if row.Kind != 0 { // the row describes a change
+			if err := checkOrigin(s.Targets[row.Table].Table, [][]any{{row.OID}}, 0); err != nil {
+				return session.Result{}, err
+			}
 		}
 		c := &writers[row.Table].changes[row.Kind]
 		if row.Before != nil {

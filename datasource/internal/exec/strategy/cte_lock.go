@@ -19,28 +19,43 @@ import (
 // still happens after several runs.
 var errNotLocked = errors.New("it chooses other rows each time that it runs; " + sqlparse.RemedyReadFirst)
 
-// lock reads and locks more rows before a run of the statement, and adds them to w.locked. These are the rows that the
-// previous run missed, and the rows that a cascading DELETE currently matches.
-func (w *cteWriter) lock(ctx context.Context, s *Step) error {
-	rows, err := s.Reader.ForChange(w.Table, w.Updated()).Current(ctx, w.Table, w.missed)
-	w.locked.Rows = append(w.locked.Rows, rows.Rows...)
-	w.missed.Rows = nil
-	columns := image.Columns(w.Table)
-	if query, ok := s.Foresee(w.Target, columns); ok && err == nil {
-		var values [][]any
-		values, err = s.Reader.Session.Query(ctx, query.SQL, query.Args...)
-		if err == nil {
-			rows, err = s.Reader.Decode(w.Table, columns, values, 0)
-			w.locked.Rows = append(w.locked.Rows, rows.Rows...)
-		}
-	}
-	if err != nil {
+// lock locks more rows before a run of the statement, and finds the rows that foreign keys may change along with all
+// locked rows.
+func (w *cteWriter) lock(ctx context.Context, s *Step) (err error) {
+	if err := w.lockMoreRows(ctx, s); err != nil {
 		return fmt.Errorf("before image of table %s: %w", w.Table.Name, wrap.Unanswered(err))
 	}
 	w.locked, err = distinct(w.Table, w.locked)
-	if err == nil && len(w.Cascades()) > 0 {
+	if err != nil {
+		return err
+	}
+	if len(w.Cascades()) > 0 {
 		w.cascade, err = findCascade(ctx, s, w.Target, w.locked)
 	}
+	return err
+}
+
+// lockMoreRows reads and locks two kinds of rows, and adds them to w.locked: the rows that the previous run changed
+// without a lock, and the rows that a cascading DELETE currently matches.
+func (w *cteWriter) lockMoreRows(ctx context.Context, s *Step) error {
+	rows, err := s.Reader.ForChange(w.Table, w.Updated()).Current(ctx, w.Table, w.missed)
+	w.locked.Rows = append(w.locked.Rows, rows.Rows...)
+	w.missed.Rows = nil
+	if err != nil {
+		return err
+	}
+
+	columns := image.Columns(w.Table)
+	query, ok := s.Foresee(w.Target, columns)
+	if !ok {
+		return nil
+	}
+	values, err := s.Reader.Session.Query(ctx, query.SQL, query.Args...)
+	if err != nil {
+		return err
+	}
+	rows, err = s.Reader.Decode(w.Table, columns, values, 0)
+	w.locked.Rows = append(w.locked.Rows, rows.Rows...)
 	return err
 }
 
@@ -77,12 +92,18 @@ func (w *cteWriter) sortUpserted(ctx context.Context, s *Step) (err error) {
 	if err != nil {
 		return err
 	}
+
 	keys, err := rowread.Keys(w.Table, inserted.after)
+	if err != nil {
+		return err
+	}
 	for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
-		if n, err := s.returner().CountUpdated(ctx, s.Session, w.Table, chunk); err != nil || n > 0 {
+		existed, err := s.returner().CountUpdated(ctx, s.Session, w.Table, chunk)
+		mayHaveExisted := err != nil || existed > 0
+		if mayHaveExisted {
 			w.missed = inserted.after
 			return err
 		}
 	}
-	return err
+	return nil
 }

@@ -40,37 +40,55 @@ func recordCascadingCTE(ctx context.Context, s *Step, writers []*cteWriter) erro
 		return err
 	}
 	for _, w := range writers {
-		if err := cmp.Or(w.reread(ctx, s), w.checkReplacement(ctx, s, writers)); err != nil {
+		refreshErr := w.reread(ctx, s)
+		replacementErr := w.checkReplacement(ctx, s, writers)
+		if err := cmp.Or(refreshErr, replacementErr); err != nil {
 			return err
 		}
 	}
+
+	// Record the inserted rows that have unused primary keys. Only the rows that reuse a key remain in w.changes.
 	for _, w := range writers {
-		inserted := &w.changes[sqlparse.Insert].after
-		fresh := image.Image{}
 		if len(w.Table.PrimaryKey) == 0 {
 			continue
 		}
-		*inserted, fresh, err = image.Split(w.Table, *inserted, changedRows(writers, w.Table))
+		inserts := &w.changes[sqlparse.Insert]
+		var withNewKeys image.Image
+		inserts.after, withNewKeys, err = image.Split(w.Table, inserts.after, changedRows(writers, w.Table))
 		if err != nil {
 			return err
 		}
-		if err := s.recorder.Record(w.Table, image.Image{}, fresh); err != nil {
+		if err := s.recorder.Record(w.Table, image.Image{}, withNewKeys); err != nil {
 			return err
 		}
 	}
-	record := func(kind sqlparse.Kind) (err error) {
-		for _, w := range writers {
-			err = cmp.Or(err, s.recorder.Record(w.Table, w.changes[kind].before, w.changes[kind].after))
-		}
+
+	updateErr := recordChangesOfKind(s, writers, sqlparse.Update)
+	cascadeErr := all.recordRows(ctx)
+	deleteErr := recordChangesOfKind(s, writers, sqlparse.Delete)
+	insertErr := recordChangesOfKind(s, writers, sqlparse.Insert)
+	if err := cmp.Or(updateErr, cascadeErr, deleteErr, insertErr); err != nil {
 		return err
 	}
-	err = cmp.Or(record(sqlparse.Update), all.recordRows(ctx), record(sqlparse.Delete), record(sqlparse.Insert))
+
 	for _, w := range writers {
-		if err == nil && w.cascade != nil {
-			err = w.cascade.lockRekeyed(ctx)
+		if w.cascade == nil {
+			continue
+		}
+		if err := w.cascade.lockRekeyed(ctx); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
+}
+
+// recordChangesOfKind records the inserts, updates or deletes of all writers, and returns the first error.
+func recordChangesOfKind(s *Step, writers []*cteWriter, kind sqlparse.Kind) (firstErr error) {
+	for _, w := range writers {
+		err := s.recorder.Record(w.Table, w.changes[kind].before, w.changes[kind].after)
+		firstErr = cmp.Or(firstErr, err)
+	}
+	return firstErr
 }
 
 // mergeCTECascades combines the cascades of all writers. It omits rows that a writer changed directly, because the
@@ -112,9 +130,14 @@ func changedRows(writers []*cteWriter, table *schema.Table) (rows image.Image) {
 // their own children are unknown. So refreshAfterImages refuses the statement if the cascade deleted one of these rows,
 // or could continue from it.
 func (w *cteWriter) reread(ctx context.Context, s *Step) error {
-	if reached, err := w.refersTo(ctx, s, s.Unseen.Tables, true); err != nil || !reached {
+	reachable, err := w.refersTo(ctx, s, s.Unseen.Tables, true)
+	if err != nil {
 		return err
 	}
+	if !reachable {
+		return nil
+	}
+
 	refusal := sqlparse.Refuse("table "+w.Table.Name+": the statement writes rows that its own DELETE may then reach by a foreign key", remedyOwnDelete)
 	for kind := range w.changes {
 		after := &w.changes[kind].after
@@ -129,9 +152,11 @@ func (w *cteWriter) reread(ctx context.Context, s *Step) error {
 		if err != nil {
 			return err
 		}
-		if len(d.gone.Rows) > 0 || slices.ContainsFunc(w.Table.Columns, func(c schema.Column) bool {
-			return len(w.Table.Cascades([]string{c.Name})) > 0 && differ(d.was, d.is, []string{c.Name})
-		}) {
+		cascadesFurther := func(c schema.Column) bool {
+			column := []string{c.Name}
+			return len(w.Table.Cascades(column)) > 0 && differ(d.was, d.is, column)
+		}
+		if len(d.gone.Rows) > 0 || slices.ContainsFunc(w.Table.Columns, cascadesFurther) {
 			return refusal
 		}
 		*after, err = image.Matching(w.Table, now, *after)
@@ -148,9 +173,13 @@ func (w *cteWriter) reread(ctx context.Context, s *Step) error {
 func (w *cteWriter) checkReplacement(ctx context.Context, s *Step, writers []*cteWriter) error {
 	var replaced []*schema.Table
 	for _, other := range writers {
-		if other != w && len(other.changes[sqlparse.Insert].after.Rows) > 0 && slices.ContainsFunc(writers, func(d *cteWriter) bool {
-			return d.Updated() == nil && plan.ShareRows(d.Table, other.Table)
-		}) {
+		if other == w || len(other.changes[sqlparse.Insert].after.Rows) == 0 {
+			continue
+		}
+		deletesFromSameTable := func(deleter *cteWriter) bool {
+			return deleter.Updated() == nil && plan.ShareRows(deleter.Table, other.Table)
+		}
+		if slices.ContainsFunc(writers, deletesFromSameTable) {
 			replaced = append(replaced, other.Table)
 		}
 	}
@@ -169,15 +198,24 @@ func (w *cteWriter) refersTo(ctx context.Context, s *Step, parents []*schema.Tab
 	}
 	for _, parent := range parents {
 		for _, key := range parent.References {
-			switch {
-			case withAction && key.OnDelete == schema.NoAction && key.OnUpdate == schema.NoAction:
-			case schema.FullName(key.Schema, key.Table) == w.Table.FullName():
+			hasAction := key.OnDelete != schema.NoAction || key.OnUpdate != schema.NoAction
+			if withAction && !hasAction {
+				continue
+			}
+			if schema.FullName(key.Schema, key.Table) == w.Table.FullName() {
 				return true, nil
-			case w.Table.Partitioned || w.Table.Root != "":
-				// The foreign key may be declared on another level of the partition hierarchy.
-				if child, err := s.lookupChild(ctx, key); err != nil || plan.ShareRows(child, w.Table) {
-					return err == nil, err
-				}
+			}
+			if !w.Table.Partitioned && w.Table.Root == "" {
+				continue
+			}
+
+			// The foreign key may be declared on another level of the partition hierarchy.
+			child, err := s.lookupChild(ctx, key)
+			if err != nil {
+				return false, err
+			}
+			if plan.ShareRows(child, w.Table) {
+				return true, nil
 			}
 		}
 	}

@@ -38,12 +38,13 @@ func (s *Step) RoundTrips(steps []plan.Step) []string {
 // roundTrips adds BEGIN, the schema check, the undo record and COMMIT to the steps of a plan. It joins steps with " + "
 // where the session would send them in one round trip.
 func roundTrips(s *Step, steps []plan.Step) (trips []string) {
-	for _, each := range steps {
-		trips = append(trips, each.Name)
+	for _, step := range steps {
+		trips = append(trips, step.Name)
 	}
 	if !plan.Protected(s.Statement) {
 		return trips
 	}
+
 	head := []string{"BEGIN"}
 	tail := []string{"COMMIT"}
 	if plan.Writes(s.Statement) {
@@ -56,13 +57,15 @@ func roundTrips(s *Step, steps []plan.Step) (trips []string) {
 	if _, ok := newOneTrip(s); ok {
 		return []string{strings.Join(append(head, trips...), " + "), strings.Join(tail, " + ")}
 	}
-	n := 0
-	for n < len(steps) && steps[n].Pipelined {
-		n++
+
+	// The leading pipelined steps share the first round trip, except that a debit sends them separately.
+	pipelined := 0
+	for pipelined < len(steps) && steps[pipelined].Pipelined {
+		pipelined++
 	}
-	first := []string{strings.Join(append(head, trips[:n]...), " + ")}
-	if debit, _ := s.Debit(); debit && n > 0 {
-		first = []string{strings.Join(head, " + "), strings.Join(trips[:n], " + ")}
+	firstTrips := []string{strings.Join(append(head, trips[:pipelined]...), " + ")}
+	if debit, _ := s.Debit(); debit && pipelined > 0 {
+		firstTrips = []string{strings.Join(head, " + "), strings.Join(trips[:pipelined], " + ")}
 	}
-	return slices.Concat(first, trips[n:], []string{strings.Join(tail, " + ")})
+	return slices.Concat(firstTrips, trips[pipelined:], []string{strings.Join(tail, " + ")})
 }

@@ -24,14 +24,13 @@ func betweenImages(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, err
 	}
 	out, err := runImaged(ctx, s, b)
-	switch {
-	case err != nil:
-	case s.Statement.Kind == sqlparse.Delete:
-		err = recordDelete(ctx, s, b, out.count)
-	default:
-		err = recordUpdate(ctx, s, b, out.count)
+	if err != nil {
+		return out.Result, err
 	}
-	return out.Result, err
+	if s.Statement.Kind == sqlparse.Delete {
+		return out.Result, recordDelete(ctx, s, b, out.count)
+	}
+	return out.Result, recordUpdate(ctx, s, b, out.count)
 }
 
 // runImaged runs the statement after its before image b has been read.
@@ -41,15 +40,16 @@ func betweenImages(ctx context.Context, s *Step) (session.Result, error) {
 // deleted first (see cascade.deletesOwnRows).
 func runImaged(ctx context.Context, s *Step, b before) (outcome, error) {
 	st := s.Statement
-	switch nested := b.cascade.nested && s.caps.RowLocks; {
+	countMayOmitRows := b.cascade.nested && s.caps.RowLocks
+	switch {
 	case b.cascade.nested && b.View != nil:
 		return outcome{}, sqlparse.Refuse("a DELETE through the view "+st.Table+" of rows that refer to each other",
 			"delete them from the table "+b.Table.Name)
 	case s.Strategy == plan.ImagesByKeys:
 		return runByKeys(ctx, s, b, st.Before, st.OrderBy)
-	case nested && !st.Returns:
+	case countMayOmitRows && !st.Returns:
 		return runByKeys(ctx, s, b, sqlparse.Expr{SQL: "DELETE FROM " + b.Table.Quoted(s.dialect.ID())}, sqlparse.Expr{})
-	case nested:
+	case countMayOmitRows:
 		if err := s.refusePhantoms(ctx, "a DELETE … RETURNING of rows that refer to each other with ON DELETE CASCADE,",
 			"leave RETURNING out, or use REPEATABLE READ"); err != nil {
 			return outcome{}, err
@@ -80,10 +80,13 @@ func runByKeys(ctx context.Context, s *Step, b before, head, orderBy sqlparse.Ex
 	}
 	for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
 		out, err := part(s.dialect.WhereKeys("", b.Named(), chunk))
-		if err != nil || len(chunk) == len(keys) {
+		if err != nil {
+			return out, err
+		}
+		if len(chunk) == len(keys) {
 			// After a single statement, keep the driver's own result, which may carry a value set by
 			// LAST_INSERT_ID(expr).
-			return out, err
+			return out, nil
 		}
 		total.count += out.count
 		if total.Rows == nil {
@@ -104,25 +107,31 @@ func runVersioned(ctx context.Context, s *Step, b before) (out outcome, err erro
 	if err != nil {
 		return out, err
 	}
+
+	// versions collects the row versions from both before and after the statement. Each written row adds a second one.
 	versions := map[string]bool{}
-	note := func() error {
+	collectVersions := func() error {
 		rows, err := s.returner().RowVersions(ctx, s.Session, b.Table, keys)
 		for _, row := range rows {
 			versions[dialect.Text(row[0])] = true
 		}
 		return err
 	}
-	if err := note(); err != nil {
+	if err := collectVersions(); err != nil {
 		return out, err
 	}
 	out, err = s.run(ctx)
-	if err == nil {
-		err = note()
+	if err != nil {
+		return out, err
 	}
-	if written := len(versions) - len(keys); err == nil && out.count > written {
-		err = journal.RowsMoved(b.Table, "%d rows changed, %d of the imaged ones did", out.count, written)
+	if err := collectVersions(); err != nil {
+		return out, err
 	}
-	return out, err
+
+	if written := len(versions) - len(keys); out.count > written {
+		return out, journal.RowsMoved(b.Table, "%d rows changed, %d of the imaged ones did", out.count, written)
+	}
+	return out, nil
 }
 
 // recordDelete verifies that a DELETE with count affected rows agrees with its before image, and records the deleted
@@ -131,17 +140,24 @@ func recordDelete(ctx context.Context, s *Step, b before, count int) error {
 	gone := b.rows
 	imaged := len(b.rows.Rows)
 	if s.Statement.Ignores || b.View != nil {
-		left, err := readAfter(ctx, s, b.Table, b.rows)
-		if err == nil {
-			gone, err = without(b.Table, b.rows, left)
+		remaining, err := readAfter(ctx, s, b.Table, b.rows)
+		if err != nil {
+			return err
 		}
+		gone, err = without(b.Table, b.rows, remaining)
 		if err != nil {
 			return err
 		}
 	}
-	if !s.Statement.Ignores && (len(gone.Rows) < imaged || count > imaged || count < imaged && !b.cascade.nested) {
-		return journal.RowsMoved(b.Table, "%d rows changed, %d are in the images", count, len(gone.Rows))
+
+	if !s.Statement.Ignores {
+		// The count may omit rows that a cascade has deleted first.
+		countAgrees := count == imaged || (count < imaged && b.cascade.nested)
+		if len(gone.Rows) < imaged || !countAgrees {
+			return journal.RowsMoved(b.Table, "%d rows changed, %d are in the images", count, len(gone.Rows))
+		}
 	}
+
 	if err := b.cascade.record(ctx); err != nil {
 		return err
 	}
@@ -184,7 +200,8 @@ func readUpdated(ctx context.Context, s *Step, b before) (after image.Image, err
 	// shows which unique values need locks, and whether the triggers allow the change.
 	predictable := len(s.Journal.Changes()) == 0 && !s.FiresTriggers() && !slices.ContainsFunc(b.Updated(), b.Table.IsUnique)
 	locks := s.Session.Source.EmptyLocks
-	if s.Locks.MayRegisterEarly() && s.caps.RowLocks && predictable && len(b.rows.Rows) == 1 && locks.Add(b.Table, b.rows) == nil {
+	registerEarly := s.Locks.MayRegisterEarly() && s.caps.RowLocks && predictable && len(b.rows.Rows) == 1
+	if registerEarly && locks.Add(b.Table, b.rows) == nil {
 		s.Locks.RegisterDuring(ctx, s.KeysOf(&locks), read)
 	} else {
 		read()

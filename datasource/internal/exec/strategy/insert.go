@@ -56,12 +56,7 @@ func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, gener
 		return after, nil
 	}
 	if generated >= 0 {
-		c, _ := table.Column(table.PrimaryKey[generated])
-		first, distance, err := generatedKeys(ctx, s, out, len(keys))
-		for i := 0; i < len(keys) && err == nil; i++ {
-			keys[i][generated], err = s.dialect.Typed(c, first+int64(i)*distance)
-		}
-		if err != nil {
+		if err := fillGeneratedKeys(ctx, s, out, keys, generated); err != nil {
 			return after, keyUnknown(table, "%w", err)
 		}
 	}
@@ -73,6 +68,23 @@ func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, gener
 		return after, keyUnknown(table, "%d rows were inserted, %d are found by their keys", made, len(after.Rows))
 	}
 	return after, nil
+}
+
+// fillGeneratedKeys stores the values that an INSERT has generated at the given position of each primary key in keys.
+func fillGeneratedKeys(ctx context.Context, s *Step, out outcome, keys [][]any, position int) error {
+	table := s.Targets[0].Table
+	column, _ := table.Column(table.PrimaryKey[position])
+	first, increment, err := generatedKeys(ctx, s, out, len(keys))
+	if err != nil {
+		return err
+	}
+	for i, key := range keys {
+		key[position], err = s.dialect.Typed(column, first+int64(i)*increment)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // generatedKeys returns the first of the n keys that an INSERT generated, and the increment between consecutive keys.
@@ -95,14 +107,14 @@ func insertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	after := rows[0]
 	if t.View == nil {
 		after, err = readAfter(ctx, s, t.Table, after)
+		if err != nil {
+			return session.Result{}, err
+		}
 	}
-	if err == nil && len(after.Rows) != out.count {
-		err = keyUnknown(t.Table, "%d rows were inserted, %d are found by their keys", out.count, len(after.Rows))
+	if len(after.Rows) != out.count {
+		return session.Result{}, keyUnknown(t.Table, "%d rows were inserted, %d are found by their keys", out.count, len(after.Rows))
 	}
-	if err == nil {
-		err = s.recorder.Record(t.Table, image.Image{}, after)
-	}
-	if err != nil {
+	if err := s.recorder.Record(t.Table, image.Image{}, after); err != nil {
 		return session.Result{}, err
 	}
 	return withOwnInsertID(ctx, s, out, after)
@@ -141,17 +153,21 @@ func insertByRange(ctx context.Context, s *Step) (session.Result, error) {
 	}
 	for {
 		out, err := s.run(ctx)
-		if err != nil || out.count == 0 {
+		if err != nil {
 			return out.Result, err
 		}
+		if out.count == 0 {
+			return out.Result, nil
+		}
+
 		after, err := readRange(ctx, s, out)
 		if err == nil {
 			return out.Result, s.recorder.Record(s.Targets[0].Table, image.Image{}, after)
 		}
-		if errors.Is(err, plan.ErrKeyUnknown) {
-			err = s.Rerun(ctx, retry.InterleavedKeys, err, checkpoint)
+		if !errors.Is(err, plan.ErrKeyUnknown) {
+			return session.Result{}, err
 		}
-		if err != nil {
+		if err := s.Rerun(ctx, retry.InterleavedKeys, err, checkpoint); err != nil {
 			return session.Result{}, err
 		}
 	}
@@ -170,9 +186,12 @@ func readRange(ctx context.Context, s *Step, out outcome) (after image.Image, er
 		}
 	}
 	if !scattered { // Prefer a read by keys, which does not start a snapshot.
-		return readInserted(ctx, s, out, slices.Collect(slices.Chunk(make([]any, out.count), 1)), 0, out.count)
+		// Make a blank key with a single column for each row. readInserted fills in the generated values.
+		blankKeys := slices.Collect(slices.Chunk(make([]any, out.count), 1))
+		return readInserted(ctx, s, out, blankKeys, 0, out.count)
 	}
-	listed := len(s.Statement.Rows)
+
+	listed := len(s.Statement.Rows) // the number of rows in VALUES
 	first, distance, err := generatedKeys(ctx, s, out, max(listed, 1))
 	if err != nil {
 		return after, keyUnknown(table, "%w", err)

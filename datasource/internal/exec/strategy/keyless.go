@@ -35,10 +35,10 @@ func (s *Step) returningKeyless() session.Command {
 func (s *Step) recordKeyless(rows [][]any) (image.Image, error) {
 	table := s.Targets[0].Table
 	after, err := s.Reader.Decode(table, image.Columns(table), rows, 0)
-	if err == nil {
-		err = s.recorder.Record(table, image.Image{}, after)
+	if err != nil {
+		return after, err
 	}
-	return after, err
+	return after, s.recorder.Record(table, image.Image{}, after)
 }
 
 // withOwnInsertID sets the last insert ID of an INSERT to which AT may have added RETURNING. The application must get
@@ -85,13 +85,17 @@ func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return session.Result{}, err
 	}
-	if !strict || t.Statement.Conflict != 0 {
-		if warning, err := predictor.Adjusted(ctx, s.Session); err != nil {
+
+	if !strict || t.Statement.Conflict != 0 { // the server may have adjusted values or skipped rows
+		warning, err := predictor.Adjusted(ctx, s.Session)
+		if err != nil {
 			return session.Result{}, err
-		} else if warning != "" || out.count != len(rows) {
+		}
+		if warning != "" || out.count != len(rows) {
 			return session.Result{}, keyUnknown(t.Table, "it has none, and the rows were not stored as given (%s); pass values that fit", warning)
 		}
 	}
+
 	if s.Generated >= 0 {
 		first, distance, err := generatedKeys(ctx, s, out, len(rows))
 		if err != nil {

@@ -24,24 +24,45 @@ import (
 // The keys of the rows come with the result, or from a second query after it. A query that ran before the statement
 // might find fewer rows than the statement does.
 func lockingRead(ctx context.Context, s *Step) (session.Result, error) {
-	out, locked, err := runLocking(ctx, s)
 	locks := s.Session.Source.EmptyLocks
-	for i := 0; i < len(locked) && err == nil; i++ {
-		err = locks.Add(s.Targets[i].Table, locked[i])
+	out, locked, err := runAndCollectLocks(ctx, s, &locks)
+	s.lockedByRead = s.KeysOf(&locks) // set even after an error
+	if err != nil {
+		return out.Result, err
 	}
-	s.lockedByRead = s.KeysOf(&locks)
-	if err == nil {
-		err = s.Locks.TryReserve(ctx, s.lockedByRead)
+
+	if err := s.Locks.TryReserve(ctx, s.lockedByRead); err != nil {
+		return out.Result, err
 	}
-	if err == nil && !locks.Empty() {
-		err = s.Locks.AwaitFreeOrRequeue(ctx, s.lockedByRead)
+	if !locks.Empty() {
+		if err := s.Locks.AwaitFreeOrRequeue(ctx, s.lockedByRead); err != nil {
+			return out.Result, err
+		}
 	}
-	for i := 0; i < len(locked) && err == nil; i++ {
-		rows, _ := distinct(s.Targets[i].Table, locked[i]) // This cannot fail, because locks.Add has accepted the same keys.
-		s.found = append(s.found, len(rows.Rows))
-		err = s.stopSharing(ctx, s.Targets[i].Table, locked[i])
+
+	for i, rows := range locked {
+		table := s.Targets[i].Table
+		distinctRows, _ := distinct(table, rows) // This cannot fail, because locks.Add has accepted the same keys.
+		s.found = append(s.found, len(distinctRows.Rows))
+		if err := s.stopSharing(ctx, table, rows); err != nil {
+			return out.Result, err
+		}
 	}
-	return out.Result, err
+	return out.Result, nil
+}
+
+// runAndCollectLocks calls runLocking, and adds the lock keys of the locked rows to locks.
+func runAndCollectLocks(ctx context.Context, s *Step, locks *image.Locks) (outcome, []image.Image, error) {
+	out, locked, err := runLocking(ctx, s)
+	if err != nil {
+		return out, nil, err
+	}
+	for i, rows := range locked {
+		if err := locks.Add(s.Targets[i].Table, rows); err != nil {
+			return out, nil, err
+		}
+	}
+	return out, locked, nil
 }
 
 // runLocking runs a locking read, and returns its result and the keys of the locked rows of each target.
@@ -50,11 +71,17 @@ func runLocking(ctx context.Context, s *Step) (out outcome, locked []image.Image
 		return runReturningKeys(ctx, s)
 	}
 	out, err = s.run(ctx)
-	locked = make([]image.Image, len(s.Targets))
-	for i := 0; i < len(locked) && err == nil; i++ {
-		locked[i], err = readMatching(ctx, s, s.Targets[i], rowread.KeyColumns(s.Targets[i].Table))
+	if err != nil {
+		return out, nil, err
 	}
-	return out, locked, err
+	locked = make([]image.Image, len(s.Targets))
+	for i, t := range s.Targets {
+		locked[i], err = readMatching(ctx, s, t, rowread.KeyColumns(t.Table))
+		if err != nil {
+			return out, nil, err
+		}
+	}
+	return out, locked, nil
 }
 
 // checkThenRun implements plan.CheckThenRun, for LocksOnly work. It adds the rows that an UPDATE or DELETE matches, or
@@ -73,8 +100,9 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 				return session.Result{}, err
 			}
 		}
-		locks, _ := s.Journal.Locks.Size()
-		rows.Rows = rows.Rows[:min(len(rows.Rows), max(maxChecked-locks, 0))]
+		collected, _ := s.Journal.Locks.Size()
+		room := max(maxChecked-collected, 0)
+		rows.Rows = rows.Rows[:min(len(rows.Rows), room)]
 		if err := s.Journal.Locks.Add(t.Table, rows); err != nil && !errors.Is(err, image.ErrUnlockable) {
 			return session.Result{}, err
 		}
@@ -91,19 +119,30 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 // But a transaction that has changed a row may rely on its locking read of that row until it ends. The journal handles
 // debits of this local transaction. For debits of earlier branches, stopSharing acquires the exclusive locks at once.
 func (s *Step) stopSharing(ctx context.Context, t *schema.Table, rows image.Image) error {
-	if len(t.Counters) == 0 || t.Unshared != "" || len(rows.Rows) == 0 || s.LocksOnly || s.State.Scope().XID == "" {
+	hasSharedCounters := len(t.Counters) > 0 && t.Unshared == ""
+	if !hasSharedCounters || len(rows.Rows) == 0 {
 		return nil
 	}
-	if err := s.Journal.NoteLockingRead(t, rows); err != nil || !s.Locks.CoordinatorShares(ctx) {
+	if s.LocksOnly || s.State.Scope().XID == "" { // outside of global transactions
+		return nil
+	}
+	if err := s.Journal.NoteLockingRead(t, rows); err != nil {
 		return err
 	}
-	rows, err := s.debitedEarlier(ctx, t, rows)
+	if !s.Locks.CoordinatorShares(ctx) {
+		return nil
+	}
+
+	debited, err := s.debitedEarlier(ctx, t, rows)
 	if err != nil {
 		return fmt.Errorf("table %s: look for earlier debits of the locked rows: %w", t.Name, err)
 	}
 	locks := s.Session.Source.EmptyLocks
-	if err := locks.Add(t, rows); err != nil || locks.Empty() {
+	if err := locks.Add(t, debited); err != nil {
 		return err
+	}
+	if locks.Empty() {
+		return nil
 	}
 	return s.Locks.Acquire(ctx, lockkey.Exclusive(locks.String()))
 }
@@ -113,24 +152,40 @@ func (s *Step) stopSharing(ctx context.Context, t *schema.Table, rows image.Imag
 // returns all rows.
 func (s *Step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.Image) (image.Image, error) {
 	if _, ok := s.dialect.(dialect.SessionSwitcher); ok {
-		if path, err := s.dialect.SearchPath(ctx, s.Session); err != nil || path != "" {
-			// With a changed role or search path, this session may not see undo_log.
+		path, err := s.dialect.SearchPath(ctx, s.Session)
+		if err != nil {
 			return rows, err
 		}
+		if path != "" {
+			// With a changed role or search path, this session may not see undo_log.
+			return rows, nil
+		}
 	}
-	// In an explicit transaction on InnoDB, use a side connection, because a plain read would start the transaction's
-	// snapshot.
-	records, complete, err := s.Session.UndoRecords(ctx, s.State.Scope().XID, !s.caps.ScanLocks || s.State.Implicit())
-	if err != nil || !complete {
+
+	// In an explicit transaction on InnoDB, use a side connection, because a plain read would start the
+	// transaction's snapshot.
+	useOwnConn := !s.caps.ScanLocks || s.State.Implicit()
+	records, complete, err := s.Session.UndoRecords(ctx, s.State.Scope().XID, useOwnConn)
+	if err != nil {
 		return rows, err
 	}
+	if !complete {
+		return rows, nil
+	}
+
+	// With partitions, an entry may have the name of another table in the hierarchy.
+	hasPartitions := t.Partitioned || t.Root != ""
 	debits := map[string]bool{}
-	for _, r := range records {
-		for _, e := range r.Entries {
-			if e.Extension == undo.Debit && (e.After.Table == t.FullName() || t.Partitioned || t.Root != "") {
-				for _, row := range e.After.Rows {
-					debits[journal.RowID(t, row)] = true
-				}
+	for _, record := range records {
+		for _, entry := range record.Entries {
+			if entry.Extension != undo.Debit {
+				continue
+			}
+			if entry.After.Table != t.FullName() && !hasPartitions {
+				continue
+			}
+			for _, row := range entry.After.Rows {
+				debits[journal.RowID(t, row)] = true
 			}
 		}
 	}

@@ -1,7 +1,6 @@
 package strategy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +29,8 @@ var (
 // ExplainRead adds an explanation to an error that a query may have got only because LockReads made it lock its rows.
 // It returns other errors unchanged.
 func ExplainRead(d dialect.Dialect, err error) error {
-	switch class := d.Classify(err); {
+	class := d.Classify(err)
+	switch {
 	case class.Is(dialect.Deadlock) && !class.Is(dialect.Victim):
 		return fmt.Errorf("%w: a row has changed since the local transaction's snapshot: %w", rm.ErrLockConflict, err)
 	case plan.IsRefusal(err), errors.Is(err, image.ErrUnlockable), class.Is(dialect.Denied), sqlerr.ReadOnly(err):
@@ -69,45 +69,71 @@ type LookAhead func(ctx context.Context, s *Step, targets []plan.Target, look fu
 // read.
 func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Result, error) {
 	selections, err := s.PlanSelections(ctx)
-	if err != nil || len(selections) == 0 && plan.Writes(s.Statement) {
+	if err != nil {
 		return session.Result{}, err
 	}
 	if len(selections) == 0 {
+		if plan.Writes(s.Statement) {
+			return session.Result{}, nil
+		}
 		return direct(ctx, s)
 	}
 	if err := s.spareCounters(selections); err != nil {
 		return session.Result{}, err
 	}
+
 	s.Selections = selections
 	locks := s.Session.Source.EmptyLocks
 	if s.ReadMode == Reread {
 		return s.reread(ctx, &locks, lookAhead)
 	}
 	clause, locksAll := s.readClause(selections)
-	if clause == "" || s.Statement.Lock.Wait != sqlparse.SkipLocked {
+	skipsLocked := clause != "" && s.Statement.Lock.Wait == sqlparse.SkipLocked
+	if !skipsLocked {
 		if err := s.queueForRead(ctx, selections, &locks, locksAll, lookAhead); err != nil {
 			return session.Result{}, err
 		}
 	}
 	if s.ReadMode == LockIfFound {
-		if result, missed, err := s.runIfMissing(ctx); missed || err != nil {
+		result, missed, err := s.runIfMissing(ctx)
+		if err != nil {
 			return result, err
+		}
+		if missed {
+			return result, nil
 		}
 	}
-	found := s.Session.Source.EmptyLocks
+	return s.readUntilLocked(ctx, &locks, clause, locksAll)
+}
+
+// readUntilLocked runs the query, adds the rows that it has read to locks, and acquires these global locks. Unless
+// locksAll is true, it repeats this until a run finds no new rows. clause and locksAll are the results of
+// readClause.
+func (s *Step) readUntilLocked(ctx context.Context, locks *image.Locks, clause string, locksAll bool) (session.Result, error) {
+	found := s.Session.Source.EmptyLocks // the rows of all runs so far
 	for {
-		before, _ := found.Size()
-		result, err := s.runRead(ctx, selections, clause, locksAll)
-		for _, sel := range selections {
-			err = cmp.Or(err, sel.addTo(&found), sel.addTo(&locks))
-		}
-		if err == nil {
-			err = s.acquire(ctx, &locks, clause != "")
-		}
-		if after, _ := found.Size(); err != nil || locksAll || after == before {
+		foundBefore, _ := found.Size()
+		result, err := s.runRead(ctx, s.Selections, clause, locksAll)
+		if err != nil {
 			return result, err
 		}
-		for _, sel := range selections {
+		for _, sel := range s.Selections {
+			if err := sel.addTo(&found); err != nil {
+				return result, err
+			}
+			if err := sel.addTo(locks); err != nil {
+				return result, err
+			}
+		}
+		if err := s.acquire(ctx, locks, clause != ""); err != nil {
+			return result, err
+		}
+		if foundAfter, _ := found.Size(); locksAll || foundAfter == foundBefore {
+			return result, nil
+		}
+
+		// Lock the rows in the database before the next run, by reading them by their keys.
+		for _, sel := range s.Selections {
 			for i, t := range sel.Targets {
 				if _, err := s.Reader.Current(ctx, t.Table, sel.Rows[i]); err != nil {
 					return session.Result{}, err
@@ -124,22 +150,32 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 // table without a primary key, because such rows have no lock keys.
 func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error) {
 	for _, sel := range s.Statement.Reads.Selects {
-		part := NewStep(s.Env, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, LocksReads: true})
-		part.Statement = sel.Keys
-		err := part.MakePlan(ctx)
-		temporary := part.Strategy == plan.Direct && len(part.Targets) == 0
-		if err == nil && !temporary && (part.Strategy == plan.Direct || len(part.Targets) < len(sel.Tables)) {
-			err = sqlparse.Refuse("a query of a table or view without a primary key, in the SELECT from "+sel.Keys.Table, "add one")
-		}
+		selection, err := s.planSelection(ctx, sel)
 		s.RefusedByCache = err != nil
 		if err != nil {
 			return nil, err
 		}
-		if !temporary {
-			all = append(all, &Selection{Step: part, Select: sel})
+		if selection != nil {
+			all = append(all, selection)
 		}
 	}
 	return all, nil
+}
+
+// planSelection plans one SELECT of the statement. It returns nil for a SELECT of temporary tables.
+func (s *Step) planSelection(ctx context.Context, sel sqlparse.Select) (*Selection, error) {
+	step := NewStep(s.Env, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, LocksReads: true})
+	step.Statement = sel.Keys
+	if err := step.MakePlan(ctx); err != nil {
+		return nil, err
+	}
+	if step.Strategy == plan.Direct && len(step.Targets) == 0 { // temporary tables
+		return nil, nil
+	}
+	if step.Strategy == plan.Direct || len(step.Targets) < len(sel.Tables) {
+		return nil, sqlparse.Refuse("a query of a table or view without a primary key, in the SELECT from "+sel.Keys.Table, "add one")
+	}
+	return &Selection{Step: step, Select: sel}, nil
 }
 
 // readClause returns the locking clause to append to the query, which may be empty. locksAll reports whether the
@@ -149,7 +185,8 @@ func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool
 		return "", true
 	}
 	first := selections[0]
-	simple := len(selections) == 1 && first.Inline && first.Keys.Joined == nil && first.Targets[0].View == nil && !first.Targets[0].Table.Policies
+	singleTable := len(selections) == 1 && first.Inline && first.Keys.Joined == nil
+	simple := singleTable && first.Targets[0].View == nil && !first.Targets[0].Table.Policies
 	locksAll = s.caps.ScanLocks || simple
 	if own := s.Statement.Reads.Lock; own != "" {
 		// FOR KEY SHARE does not block updates.
@@ -169,16 +206,30 @@ func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known 
 	guessed := s.Session.Source.EmptyLocks
 	for _, sel := range selections {
 		table := sel.Targets[0].Table
-		err := cmp.Or(known.Add(table, sel.KnownRows()), known.Add(table, sel.RowsAsSpelled()))
-		if err == nil && sel.NeedsPeek() && sel.Repeatable() && locksAll && s.queuesInPlace() {
-			err = cmp.Or(sel.peek(ctx, lookAhead), sel.addTo(&guessed))
+		if err := known.Add(table, sel.KnownRows()); err != nil {
+			return err
 		}
-		if err != nil {
+		if err := known.Add(table, sel.RowsAsSpelled()); err != nil {
+			return err
+		}
+
+		shouldPeek := sel.NeedsPeek() && sel.Repeatable() && locksAll && s.queuesInPlace()
+		if !shouldPeek {
+			continue
+		}
+		if err := sel.peek(ctx, lookAhead); err != nil {
+			return err
+		}
+		if err := sel.addTo(&guessed); err != nil {
 			return err
 		}
 	}
-	if err := s.acquire(ctx, known, false); err != nil || guessed.Empty() {
+
+	if err := s.acquire(ctx, known, false); err != nil {
 		return err
+	}
+	if guessed.Empty() {
+		return nil
 	}
 	return s.Locks.Queue(ctx, s.Locks.NotHeld(lockkey.Exclusive(guessed.String())))
 }
@@ -186,7 +237,8 @@ func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known 
 // Repeatable reports whether it is safe to call Find an extra time, without locks. It is not safe if the query calls a
 // function, which may have side effects, or reads a view, whose rows are always looked up with a lock.
 func (sel *Selection) Repeatable() bool {
-	return (!sel.Inline || len(sel.Request.Parsed.Calls) == 0) && sel.Targets[0].View == nil
+	callsFunctions := sel.Inline && len(sel.Request.Parsed.Calls) > 0
+	return !callsFunctions && sel.Targets[0].View == nil
 }
 
 // peek sets sel.Rows by a read that takes no locks.
@@ -224,39 +276,57 @@ func (s *Step) acquire(ctx context.Context, locks *image.Locks, lockedLocally bo
 // runRead runs the query once, and sets the Rows of each selection. An inline selection gets its keys as hidden columns
 // of the result. The other selections need separate queries for their keys. These run after the main query, because
 // they might find fewer rows if they ran before it.
-func (s *Step) runRead(ctx context.Context, selections []*Selection, clause string, locksAll bool) (_ session.Result, err error) {
-	var out outcome
-	if i := slices.IndexFunc(selections, func(sel *Selection) bool { return sel.Inline }); i >= 0 {
-		sel := selections[i]
-		locking := *sel.keys()
-		locking.Tail += clause
-		sel.Statement = &locking
-		out, sel.Rows, err = runReturningKeys(ctx, sel.Step)
-	} else if !plan.Writes(s.Statement) {
-		text := s.Statement.Reads.Text
-		if selections[0].Unlocked {
-			text = s.Statement.Reads.PlainText
-		}
-		if !s.Statement.Reads.Nested || s.Statement.Reads.Lock != "" {
-			// MySQL rejects a second locking clause for the same table.
-			text += clause
-		}
-		out, err = s.send(ctx, session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer})
+func (s *Step) runRead(ctx context.Context, selections []*Selection, clause string, locksAll bool) (session.Result, error) {
+	out, err := s.runMainQuery(ctx, selections, clause)
+	if err != nil {
+		return out.Result, err
 	}
+
 	if !locksAll {
 		clause = ""
 	}
 	for _, sel := range selections {
-		if err == nil && !sel.Inline {
-			err = sel.Find(ctx, func(query dialect.Statement) ([][]any, error) {
-				return s.Session.Query(ctx, query.SQL+clause, query.Args...)
-			})
-			if err != nil && ctx.Err() == nil && !s.dialect.Classify(err).Is(dialect.Deadlock) {
-				err = unlockable(fmt.Errorf("select the keys of %s without the rest of the query: %w", sel.Keys.Table, err))
-			}
+		if sel.Inline {
+			continue
 		}
+		err := sel.Find(ctx, func(query dialect.Statement) ([][]any, error) {
+			return s.Session.Query(ctx, query.SQL+clause, query.Args...)
+		})
+		if err == nil {
+			continue
+		}
+		if ctx.Err() != nil || s.dialect.Classify(err).Is(dialect.Deadlock) {
+			return out.Result, err
+		}
+		return out.Result, unlockable(fmt.Errorf("select the keys of %s without the rest of the query: %w", sel.Keys.Table, err))
 	}
-	return out.Result, err
+	return out.Result, nil
+}
+
+// runMainQuery runs the application's query with the locking clause, and sets the Rows of the inline selection, if
+// there is one. Without an inline selection, it does nothing for a statement that writes.
+func (s *Step) runMainQuery(ctx context.Context, selections []*Selection, clause string) (out outcome, err error) {
+	if i := slices.IndexFunc(selections, func(sel *Selection) bool { return sel.Inline }); i >= 0 {
+		inline := selections[i]
+		locking := *inline.keys()
+		locking.Tail += clause
+		inline.Statement = &locking
+		out, inline.Rows, err = runReturningKeys(ctx, inline.Step)
+		return out, err
+	}
+	if plan.Writes(s.Statement) {
+		return outcome{}, nil
+	}
+
+	text := s.Statement.Reads.Text
+	if selections[0].Unlocked {
+		text = s.Statement.Reads.PlainText
+	}
+	if !s.Statement.Reads.Nested || s.Statement.Reads.Lock != "" {
+		// MySQL rejects a second locking clause for the same table.
+		text += clause
+	}
+	return s.send(ctx, session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer})
 }
 
 // Find selects the primary keys of the rows that the SELECT reads, and stores them in sel.Rows. It calls read to run
@@ -270,11 +340,19 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 		if !sel.Inline {
 			query = sel.Build().Clause("", sqlparse.Expr{SQL: text, Params: sel.Params}).Text(fmt.Sprint(" LIMIT ", maxReadRows+1)).Statement
 		}
+
 		values, err := read(query)
-		err = cmp.Or(err, checkReadSize(t, len(values)))
-		if err == nil && len(values) > 0 {
-			sel.Rows[i], err = decodeTarget(ctx, sel.Step, t, columns, values, len(values[0])-len(columns))
+		if err != nil {
+			return err
 		}
+		if err := checkReadSize(t, len(values)); err != nil {
+			return err
+		}
+		if len(values) == 0 {
+			continue
+		}
+		keysAt := len(values[0]) - len(columns) // the key columns come last
+		sel.Rows[i], err = decodeTarget(ctx, sel.Step, t, columns, values, keysAt)
 		if err != nil {
 			return err
 		}
@@ -283,11 +361,16 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 }
 
 // addTo adds the lock keys of sel.Rows to locks.
-func (sel *Selection) addTo(locks *image.Locks) (err error) {
+func (sel *Selection) addTo(locks *image.Locks) error {
 	for i, rows := range sel.Rows {
-		err = cmp.Or(err, checkReadSize(sel.Targets[i], len(rows.Rows)), locks.Add(sel.Targets[i].Table, rows))
+		if err := checkReadSize(sel.Targets[i], len(rows.Rows)); err != nil {
+			return err
+		}
+		if err := locks.Add(sel.Targets[i].Table, rows); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // checkReadSize refuses a SELECT that has found more than maxReadRows rows.

@@ -14,7 +14,8 @@ import (
 // debitMode returns whether the statement is a debit of counters (see package counter), and if so, whether it takes
 // shared or exclusive global locks.
 func (s *Step) debitMode(ctx context.Context) journal.DebitMode {
-	switch debits, _ := s.Debit(); {
+	debits, _ := s.Debit()
+	switch {
 	case !debits:
 		return journal.NoDebit
 	case s.Locks.MayShare(ctx):

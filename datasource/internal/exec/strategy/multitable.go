@@ -31,20 +31,31 @@ func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return session.Result{}, err
 	}
+
 	out, restricted, err := runJoined(ctx, s, targets)
-	if err == nil {
-		err = all.recordRows(ctx)
+	if err != nil {
+		return out.Result, err
 	}
-	if err == nil && !restricted {
-		err = checkJoinedCount(ctx, s, targets, out.count)
+
+	if err := all.recordRows(ctx); err != nil {
+		return out.Result, err
 	}
-	for i := 0; i < len(targets) && err == nil; i++ {
-		err = targets[i].cascade.lockRekeyed(ctx)
-		if err == nil && s.Statement.Kind == sqlparse.Update {
-			err = recordUnchanged(s, targets[i])
+	if !restricted {
+		if err := checkJoinedCount(ctx, s, targets, out.count); err != nil {
+			return out.Result, err
 		}
 	}
-	return out.Result, err
+	for _, b := range targets {
+		if err := b.cascade.lockRekeyed(ctx); err != nil {
+			return out.Result, err
+		}
+		if s.Statement.Kind == sqlparse.Update {
+			if err := recordUnchanged(s, b); err != nil {
+				return out.Result, err
+			}
+		}
+	}
+	return out.Result, nil
 }
 
 // mergeCascades combines the rows of all targets and of their cascades into one cascade. A target that a foreign key
@@ -54,20 +65,25 @@ func mergeCascades(s *Step, targets []before) (*cascade, error) {
 	all := &cascade{step: s, updates: s.Statement.Kind == sqlparse.Update}
 	var followers, leaders []rowSet
 	for i, b := range targets {
-		rank := &leaders
+		isFollower := false
 		for j, other := range targets {
 			for _, e := range other.cascade.edges {
 				if i == j || e.child.table.FullName() != b.Table.FullName() {
 					continue
 				}
-				rank = &followers
+				isFollower = true
 				if e.rekeys() { // No image would contain the new primary keys.
 					return nil, sqlparse.Refuse(fmt.Sprintf("an UPDATE of table %s together with table %s, by which a foreign key changes its primary key",
 						b.Table.Name, e.parent.table.Name), "change each table with a statement of its own")
 				}
 			}
 		}
-		*rank = append(append(*rank, rowSet{table: b.Table, rows: b.rows}), b.cascade.sets...)
+		sets := append([]rowSet{{table: b.Table, rows: b.rows}}, b.cascade.sets...)
+		if isFollower {
+			followers = append(followers, sets...)
+		} else {
+			leaders = append(leaders, sets...)
+		}
 		all.edges = append(all.edges, b.cascade.edges...)
 	}
 	for _, set := range append(followers, leaders...) {
@@ -80,17 +96,21 @@ func mergeCascades(s *Step, targets []before) (*cascade, error) {
 // have started to match since the image was read. If there are too many rows for that, it runs the statement unchanged,
 // and restricted is false.
 func runJoined(ctx context.Context, s *Step, targets []before) (out outcome, restricted bool, err error) {
-	if slices.ContainsFunc(targets, func(b before) bool { return len(b.rows.Rows) > maxJoinedKeys }) {
-		if slices.ContainsFunc(targets, func(b before) bool { return len(b.cascade.sets) > 0 || b.cascade.nested }) {
-			err = s.refusePhantoms(ctx,
+	hasTooManyRows := func(b before) bool { return len(b.rows.Rows) > maxJoinedKeys }
+	if slices.ContainsFunc(targets, hasTooManyRows) {
+		hasCascade := func(b before) bool { return len(b.cascade.sets) > 0 || b.cascade.nested }
+		if slices.ContainsFunc(targets, hasCascade) {
+			err := s.refusePhantoms(ctx,
 				fmt.Sprintf("a statement through several tables that changes more than %d rows, and others by foreign keys,", maxJoinedKeys),
 				"use REPEATABLE READ, or change fewer rows at once")
+			if err != nil {
+				return out, false, err
+			}
 		}
-		if err == nil {
-			out, err = s.run(ctx)
-		}
+		out, err = s.run(ctx)
 		return out, false, err
 	}
+
 	query := s.Build().Clause("", s.Statement.Joined.Before)
 	keyword := " WHERE "
 	if own := s.Statement.Joined.Where; own.SQL != "" {
@@ -104,7 +124,7 @@ func runJoined(ctx context.Context, s *Step, targets []before) (out outcome, res
 		}
 		name := b.Statement.Qualifier()
 		where := noRows
-		args := []any(nil)
+		var args []any
 		if len(keys) > 0 {
 			where, args = s.dialect.WhereKeys(name, b.Table, keys)
 		}
@@ -131,8 +151,12 @@ func checkJoinedCount(ctx context.Context, s *Step, targets []before, count int)
 		return nil
 	}
 	if count <= imaged && s.Statement.Kind == sqlparse.Update {
-		if found, err := s.Session.Source.CountsFound(ctx); err != nil || found {
+		countsMatched, err := s.Session.Source.CountsFound(ctx)
+		if err != nil {
 			return err
+		}
+		if countsMatched { // the count includes the rows that were matched but not changed
+			return nil
 		}
 	}
 	return fmt.Errorf("%w: %d rows changed, %d of the imaged ones did", journal.ErrRowsMoved, count, changed)

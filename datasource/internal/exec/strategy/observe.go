@@ -195,7 +195,10 @@ func (sel *Selection) ColumnsBy(uses func(qualifier, column string) bool) (table
 			if t.View != nil {
 				shown.Name = nameInView(sel.Relations[0].View, c.Name)
 			}
-			if shown.Name != "" && (t.Table.IsKey(c.Name) || uses(t.Statement.Qualifier(), shown.Name)) {
+			if shown.Name == "" { // the view does not expose the column
+				continue
+			}
+			if t.Table.IsKey(c.Name) || uses(t.Statement.Qualifier(), shown.Name) {
 				columns = append(columns, c)
 				named = append(named, shown)
 			}

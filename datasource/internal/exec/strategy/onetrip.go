@@ -1,7 +1,6 @@
 package strategy
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -67,52 +66,65 @@ func inOneTrip(ctx context.Context, s *Step) (session.Result, error) {
 	if errors.Is(err, errors.ErrUnsupported) {
 		return session.Result{}, errStepwise
 	}
-	if len(answers.Before) == len(t.change.Before) {
+	if len(answers.Before) == len(t.change.Before) { // the server has reached the statement
 		s.Session.NoteWrite()
 	}
 	if err != nil {
 		return session.Result{}, t.failed(ctx, answers, err)
 	}
+
 	s.Session.NoteSent(false)
 	s.Changed = true
 	if err := session.Confirm(ctx, s.Session.TakeChecks(), answers.Before[t.probesAt:]); err != nil {
-		return session.Result{}, cmp.Or(t.revert(ctx, err), err)
+		if revertErr := t.revert(ctx, err); revertErr != nil {
+			return session.Result{}, revertErr
+		}
+		return session.Result{}, err
 	}
 	t.confirmed = true
-	old, now, err := t.images(ctx, answers)
+
+	oldRows, newRows, err := t.images(ctx, answers)
 	if err != nil {
-		return session.Result{}, cmp.Or(t.revert(ctx, err), errStepwise)
+		return session.Result{}, t.revertForStepwise(ctx, err)
 	}
-	summary := counts{answers.Affected, t.plan.ID}
+	summary := counts{rows: answers.Affected, id: t.plan.ID}
 	if t.plan.GeneratesID {
 		summary.id = answers.GeneratedKey
 	}
-	return session.Result{Summary: summary}, s.recorder.Record(s.Targets[0].Table, old, now)
+	return session.Result{Summary: summary}, s.recorder.Record(s.Targets[0].Table, oldRows, newRows)
 }
 
 // assemble builds t.change from the statement, its image queries and the pending schema checks.
 func (t *oneTrip) assemble() {
 	literals := t.TakesLiterals(t.Request.SQL)
 	t.change = pipeline.Change{
-		Begin: t.Session.BeginDue(), Prepared: t.Request.Prepared, ZeroGenerates: t.plan.ZeroGenerates, Summarized: t.plan.Summarized,
-		Statement: pipeline.Part{Statement: t.Request.Command(session.Discard).Statement, Literals: literals},
+		Begin:         t.Session.BeginDue(),
+		Prepared:      t.Request.Prepared,
+		ZeroGenerates: t.plan.ZeroGenerates,
+		Summarized:    t.plan.Summarized,
+		Statement:     pipeline.Part{Statement: t.Request.Command(session.Discard).Statement, Literals: literals},
 	}
+
+	// query turns one of AT's own queries into a part of the round trip.
 	query := func(q dialect.Statement) pipeline.Part {
 		q.SQL = t.Session.OwnText(q.SQL)
-		integers := !slices.ContainsFunc(q.Args, func(arg any) bool { return !reflect.ValueOf(arg).CanInt() })
-		return pipeline.Part{Statement: q, Literals: literals || integers && !strings.Contains(q.SQL, `\`)}
+		onlyIntegers := !slices.ContainsFunc(q.Args, func(arg any) bool { return !reflect.ValueOf(arg).CanInt() })
+		useLiterals := literals || (onlyIntegers && !strings.Contains(q.SQL, `\`))
+		return pipeline.Part{Statement: q, Literals: useLiterals}
 	}
-	before := make([]pipeline.Part, 0, 4)
+	before := make([]pipeline.Part, 0, 4) // the queries that precede the statement
 	addImage := func() {
 		t.imageAt = len(before)
 		before = append(before, query(t.Locking(t.Targets[0], image.SharedColumns(t.Targets[0].Table))))
 	}
+
 	hasImage := t.Statement.Kind != sqlparse.Insert
 	// A debit checks the schema before it reads its image. The throughput of a hot counter depends on how long its row
 	// stays locked.
 	imageFirst := hasImage && t.recorder.Debit == journal.NoDebit
 	for _, c := range t.Session.Checks() {
-		if c.Probe.Lock != "" && !(imageFirst && c.Probe.ImageLocks) {
+		lockedByImage := imageFirst && c.Probe.ImageLocks
+		if c.Probe.Lock != "" && !lockedByImage {
 			before = append(before, query(dialect.Statement{SQL: c.Probe.Lock}))
 		}
 	}
@@ -142,29 +154,40 @@ func (t *oneTrip) assemble() {
 // statement if necessary, and returns either errStepwise or the error for the caller.
 func (t *oneTrip) failed(ctx context.Context, answers pipeline.Answers, err error) error {
 	class := t.dialect.Classify(err)
-	usable := class.Is(dialect.StatementOnly)
-	reached := len(answers.Before) == len(t.change.Before)
+	txUsable := class.Is(dialect.StatementOnly)
+	reachedStatement := len(answers.Before) == len(t.change.Before)
+
 	// In MySQL a second BEGIN commits the open transaction. So BEGIN stays pending only if nothing has run, or if the
 	// connection is gone.
-	t.Session.NoteSent(t.change.Begin && len(answers.Before) == 0 &&
-		(usable || sqlerr.IsAny(err, driver.ErrBadConn, context.Canceled, context.DeadlineExceeded)))
+	noReplyAfterBegin := t.change.Begin && len(answers.Before) == 0
+	beginStillDue := noReplyAfterBegin && (txUsable || sqlerr.IsAny(err, driver.ErrBadConn, context.Canceled, context.DeadlineExceeded))
+	t.Session.NoteSent(beginStillDue)
+
 	switch {
-	case !reached && usable && class.Is(dialect.NotCommitted):
+	case !reachedStatement && txUsable && class.Is(dialect.NotCommitted):
 		// The server refused a query before the statement. It was not merely interrupted.
 		return errStepwise
-	case !reached && t.Statement.Kind != sqlparse.Insert:
+	case !reachedStatement && t.Statement.Kind != sqlparse.Insert:
 		return fmt.Errorf("before image of table %s: %w", t.Targets[0].Table.Name, wrap.Unanswered(err))
-	case !reached, !usable, answers.Rejected:
+	case !reachedStatement, !txUsable, answers.Rejected:
 		// Do not roll back. A rejected statement keeps its locks, as it would without AT.
 		return err
 	case answers.Unbound, (answers.Ran || t.plan.Summarized) && class.Is(dialect.NotCommitted):
 		// The error may come from AT's argument binding or after image query, rather than from the statement.
-		return cmp.Or(t.revert(ctx, err), errStepwise)
+		return t.revertForStepwise(ctx, err)
 	}
 	// The statement may have succeeded, and only the query for its count may have failed. If revert fails too, Changed
 	// stays true, so the error can be ignored.
 	_ = t.revert(ctx, err)
 	return err
+}
+
+// revertForStepwise calls revert, and returns errStepwise if that succeeds.
+func (t *oneTrip) revertForStepwise(ctx context.Context, cause error) error {
+	if err := t.revert(ctx, cause); err != nil {
+		return err
+	}
+	return errStepwise
 }
 
 // revert rolls the statement back, and schedules a new schema check. cause is the error that made this necessary. If
@@ -193,39 +216,54 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 	return nil
 }
 
-// images decodes the before image (old) and the after image (now). It uses the count of affected rows to verify that
-// they cover all changed rows.
-func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (old, now image.Image, err error) {
+// decodeImages decodes the before image (oldRows) and the after image (newRows). It uses the count of affected rows to
+// verify that they cover all changed rows.
+func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (oldRows, newRows image.Image, err error) {
 	target := t.Targets[0]
-	count := int(answers.Affected)
 	table := target.Table
-	columns := image.SharedColumns(target.Table)
+	columns := image.SharedColumns(table)
+	kind := t.Statement.Kind
+	count := int(answers.Affected)
 	if len(answers.After) > 0 {
-		now, err = t.Reader.Decode(table, columns, answers.After[0], 0)
-		t.Met = now
-	}
-	if err == nil && t.Statement.Kind != sqlparse.Insert {
-		old, err = t.Reader.Decode(table, columns, answers.Before[t.imageAt], 0)
-		if err == nil {
-			err = checkBefore(ctx, t.Step, target, old)
+		newRows, err = t.Reader.Decode(table, columns, answers.After[0], 0)
+		t.Met = newRows
+		if err != nil {
+			return oldRows, newRows, err
 		}
 	}
-	switch kind := t.Statement.Kind; {
-	case err != nil:
-	case kind == sqlparse.Insert:
-		now, err = distinct(table, now)
-		if err == nil && (len(now.Rows) != len(t.Keys) || count != len(t.Keys)) {
-			err = keyUnknown(table, "%d rows were inserted, %d are found by their keys", count, len(now.Rows))
+
+	if kind == sqlparse.Insert {
+		newRows, err = distinct(table, newRows)
+		if err != nil {
+			return oldRows, newRows, err
 		}
-	case count < 0, count > len(old.Rows), kind == sqlparse.Delete && count < len(old.Rows):
-		err = journal.RowsMoved(table, "%d rows changed, %d are in the images", count, len(old.Rows))
-	case kind == sqlparse.Update:
-		now, err = image.Matching(table, now, old)
-		if err == nil {
-			err = checkUpdateCount(ctx, t.Step, before{Target: target, rows: old}, now, count)
+		if len(newRows.Rows) != len(t.Keys) || count != len(t.Keys) {
+			return oldRows, newRows, keyUnknown(table, "%d rows were inserted, %d are found by their keys", count, len(newRows.Rows))
 		}
+		return oldRows, newRows, nil
 	}
-	return old, now, err
+
+	oldRows, err = t.Reader.Decode(table, columns, answers.Before[t.imageAt], 0)
+	if err != nil {
+		return oldRows, newRows, err
+	}
+	if err := checkBefore(ctx, t.Step, target, oldRows); err != nil {
+		return oldRows, newRows, err
+	}
+	imaged := len(oldRows.Rows)
+	deletedTooFew := kind == sqlparse.Delete && count < imaged
+	if count < 0 || count > imaged || deletedTooFew {
+		return oldRows, newRows, journal.RowsMoved(table, "%d rows changed, %d are in the images", count, imaged)
+	}
+	if kind != sqlparse.Update {
+		return oldRows, newRows, nil
+	}
+
+	newRows, err = image.Matching(table, newRows, oldRows)
+	if err != nil {
+		return oldRows, newRows, err
+	}
+	return oldRows, newRows, checkUpdateCount(ctx, t.Step, before{Target: target, rows: oldRows}, newRows, count)
 }
 
 // counts is a statement summary that has the same methods as the MySQL driver's own result.

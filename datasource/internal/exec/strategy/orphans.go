@@ -32,10 +32,14 @@ func (s *Step) noteOrphans(ctx context.Context, table *schema.Table, cascades []
 	if len(deleted.Rows) == 0 {
 		return nil
 	}
+
 	referenced, err := s.references().Referenced(ctx, table, deleted, keys)
 	s.recorder.WithoutOrphans = nil
-	if err == nil && len(referenced) == 0 {
+	if err != nil {
+		return err
+	}
+	if len(referenced) == 0 {
 		s.recorder.WithoutOrphans = table
 	}
-	return err
+	return nil
 }

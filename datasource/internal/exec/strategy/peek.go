@@ -67,34 +67,53 @@ func (s *Step) DecodePeek(ctx context.Context, t plan.Target, columns []schema.C
 
 // PeekQuery builds a query, without a locking clause, for the rows of t that the statement would change or lock. The
 // returned SQL is empty if there is no safe query for them.
-func (s *Step) PeekQuery(t plan.Target, columns []schema.Column) (query dialect.Statement) {
+func (s *Step) PeekQuery(t plan.Target, columns []schema.Column) dialect.Statement {
 	st := s.Statement
-	switch {
-	case t.View != nil || len(columns) == 0 || s.Strategy == plan.WritableCTE:
-	case st.Kind == sqlparse.Insert:
-		var searches []string
-		for _, search := range s.Conflicts[:min(len(s.Conflicts), SearchesPerQuery)] {
-			if search.Inexact == nil {
-				var where string
-				where, query.Args = search.Where(s.dialect, t.Table, query.Args)
-				searches = append(searches, where)
-			}
+	if t.View != nil || len(columns) == 0 || s.Strategy == plan.WritableCTE {
+		return dialect.Statement{}
+	}
+	if st.Kind == sqlparse.Insert {
+		return s.peekConflictsQuery(t, columns)
+	}
+	deletesAllRows := st.Kind == sqlparse.Delete && st.Where.SQL == ""
+	if len(st.Calls) > 0 || st.Wrapped != nil || deletesAllRows {
+		return dialect.Statement{}
+	}
+
+	if st.Kind == sqlparse.SelectForUpdate && s.caps.ReturnsImages {
+		if st.NestedLock {
+			return dialect.Statement{}
 		}
-		if len(searches) > 0 {
-			query.SQL = fmt.Sprintf("SELECT %s FROM %s WHERE (%s)",
-				s.dialect.SelectList("", columns), t.Table.Quoted(s.dialect.ID()), strings.Join(searches, ") OR ("))
-		}
-	case len(st.Calls) > 0 || st.Wrapped != nil || st.Kind == sqlparse.Delete && st.Where.SQL == "":
-	case st.Kind == sqlparse.SelectForUpdate && s.caps.ReturnsImages:
 		// The clauses of this SELECT are not parsed, so run the whole statement without its locking clause.
-		if !st.NestedLock {
-			list := s.dialect.SelectList(t.Statement.Qualifier(), columns)
-			return dialect.Statement{SQL: s.Session.WithoutLocks(st.Head + list + st.Tail), Args: s.Args}
-		}
-	case s.caps.ScanLocks || st.Kind == sqlparse.Update || st.Joined == nil && !st.WhereHasSubquery:
-		// A failure of the query must not abort a transaction in which the statement would have succeeded. So the query
-		// must run outside the transaction, be the same as the before image query, or be simple.
+		list := s.dialect.SelectList(t.Statement.Qualifier(), columns)
+		return dialect.Statement{SQL: s.Session.WithoutLocks(st.Head + list + st.Tail), Args: s.Args}
+	}
+
+	// A failure of the query must not abort a transaction in which the statement would have succeeded. So the query
+	// must run outside the transaction, be the same as the before image query, or be simple.
+	runsOutside := s.caps.ScanLocks
+	sameAsImageQuery := st.Kind == sqlparse.Update
+	simple := st.Joined == nil && !st.WhereHasSubquery
+	if runsOutside || sameAsImageQuery || simple {
 		return s.Matching(t, columns).Statement
+	}
+	return dialect.Statement{}
+}
+
+// peekConflictsQuery builds the PeekQuery of an INSERT, which looks for conflicting rows. It uses only the exact
+// searches among the first SearchesPerQuery, and the returned SQL is empty if there are none.
+func (s *Step) peekConflictsQuery(t plan.Target, columns []schema.Column) (query dialect.Statement) {
+	var conditions []string
+	for _, search := range s.Conflicts[:min(len(s.Conflicts), SearchesPerQuery)] {
+		if search.Inexact == nil {
+			var where string
+			where, query.Args = search.Where(s.dialect, t.Table, query.Args)
+			conditions = append(conditions, where)
+		}
+	}
+	if len(conditions) > 0 {
+		query.SQL = fmt.Sprintf("SELECT %s FROM %s WHERE (%s)",
+			s.dialect.SelectList("", columns), t.Table.Quoted(s.dialect.ID()), strings.Join(conditions, ") OR ("))
 	}
 	return query
 }

@@ -18,46 +18,60 @@ const ExpressionsPerQuery = 500
 // refinePlan implements plan.AskZero, plan.SelectRows and plan.EvaluateKeys. The planner does no I/O, so it returns
 // these preliminary strategies when the plan of an INSERT depends on information from the database. refinePlan queries
 // that information, and replaces s.Plan with the refined plan.
-func refine(ctx context.Context, s *Step) (err error) {
+func refine(ctx context.Context, s *Step) error {
 	if err := s.Session.Flush(ctx); err != nil {
 		return err
 	}
-	switch t := s.Targets[0]; s.Strategy {
+
+	t := s.Targets[0]
+	switch s.Strategy {
 	case plan.AskZero:
-		var stored bool
-		stored, err = s.keyFinder().ZeroIsKey(ctx, s.Session)
-		if err == nil {
-			s.Plan, err = s.WithZeroKey(stored)
-		}
-	case plan.SelectRows:
-		if t.Statement.Conflict == sqlparse.Replace {
-			if err := refuseUncounted(ctx, s); err != nil {
-				return err
-			}
-		}
-		var query dialect.Statement
-		query, err = s.selectedQuery()
+		zeroIsKey, err := s.keyFinder().ZeroIsKey(ctx, s.Session)
 		if err != nil {
 			return err
 		}
-		var rows [][]any
-		if _, ok := s.dialect.(dialect.RowPredictor); ok {
-			rows, _, err = dialect.SelectIntegers(ctx, s.Session, query)
-		} else {
-			rows, err = s.Session.Query(ctx, query.SQL, query.Args...)
-		}
+		s.Plan, err = s.WithZeroKey(zeroIsKey)
+		return err
+	case plan.SelectRows:
+		rows, err := readSelectedRows(ctx, s, t)
 		if err != nil {
-			return fmt.Errorf("read the rows for table %s: %w", t.Table.Name, err)
+			return err
 		}
 		s.Plan, err = s.WithSelected(rows)
-	default:
-		var rows [][]sqlparse.Value
-		rows, err = evaluate(ctx, s, t)
-		if err == nil {
-			s.Plan, err = s.WithRows(rows)
+		return err
+	default: // plan.EvaluateKeys
+		rows, err := evaluate(ctx, s, t)
+		if err != nil {
+			return err
+		}
+		s.Plan, err = s.WithRows(rows)
+		return err
+	}
+}
+
+// readSelectedRows runs the query of an INSERT … SELECT on its own, and returns its rows. It refuses a REPLACE if the
+// isolation level allows phantoms.
+func readSelectedRows(ctx context.Context, s *Step, t plan.Target) ([][]any, error) {
+	if t.Statement.Conflict == sqlparse.Replace {
+		if err := refuseUncounted(ctx, s); err != nil {
+			return nil, err
 		}
 	}
-	return err
+	query, err := s.selectedQuery()
+	if err != nil {
+		return nil, err
+	}
+
+	var rows [][]any
+	if _, ok := s.dialect.(dialect.RowPredictor); ok {
+		rows, _, err = dialect.SelectIntegers(ctx, s.Session, query)
+	} else {
+		rows, err = s.Session.Query(ctx, query.SQL, query.Args...)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the rows for table %s: %w", t.Table.Name, err)
+	}
+	return rows, nil
 }
 
 // selectedQuery returns the query of an INSERT … SELECT as a separate statement. It adds an explicit LIMIT where
@@ -132,8 +146,11 @@ func selectValues(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, err
 	}
 	rows, err := s.dialect.(dialect.RowPredictor).SelectArgs(ctx, s.Session, query, t.Table, t.InsertColumns())
-	if err != nil || len(rows) == 0 {
-		return session.Result{Summary: inserted{0, "0"}}, err
+	if err != nil {
+		return session.Result{Summary: inserted{id: "0"}}, err
+	}
+	if len(rows) == 0 { // there is nothing to insert
+		return session.Result{Summary: inserted{id: "0"}}, nil
 	}
 	s.Plan, s.Request.SQL, err = s.WithValues(rows)
 	if err != nil {

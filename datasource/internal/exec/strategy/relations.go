@@ -16,11 +16,14 @@ func (s *Step) resolve(ctx context.Context) (plan.Relations, error) {
 	relations := make(plan.Relations, 0, len(names))
 	for _, name := range names {
 		r, err := s.relation(ctx, name)
-		if err == nil && len(names) == 1 && errors.Is(r.Err, meta.ErrNotATable) {
-			r.View, err = s.view(ctx, name)
-		}
 		if err != nil {
 			return nil, err
+		}
+		if len(names) == 1 && errors.Is(r.Err, meta.ErrNotATable) {
+			r.View, err = s.view(ctx, name)
+			if err != nil {
+				return nil, err
+			}
 		}
 		relations = append(relations, r)
 		if r.View != nil {
@@ -37,18 +40,27 @@ func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, e
 	r.Name = name
 	if s.Session.HasTemporary() {
 		r.Temporary, err = s.dialect.IsTemporary(ctx, s.Session, name.Schema, name.Table)
-		if err != nil || r.Temporary {
+		if err != nil {
 			return r, err
 		}
+		if r.Temporary {
+			return r, nil
+		}
 	}
+
 	path, err := s.Session.ReadPath(ctx)
-	if err != nil && !(s.LocksOnly && errors.Is(err, sqlparse.ErrUnsupported)) {
-		// LocksOnly work may use an unsupported search path, because it writes no undo record that phase two could fail
-		// to find.
+	// LocksOnly work may use an unsupported search path, because it writes no undo record that phase two could fail
+	// to find.
+	tolerated := s.LocksOnly && errors.Is(err, sqlparse.ErrUnsupported)
+	if err != nil && !tolerated {
 		return r, err
 	}
+
 	r.Table, r.Err = s.Lookup(ctx, path, name)
-	if plan.IsRefusal(r.Err) || s.dialect.Classify(r.Err).Is(dialect.Denied) && !s.caps.ErrorAborts {
+	if plan.IsRefusal(r.Err) {
+		return r, nil
+	}
+	if s.dialect.Classify(r.Err).Is(dialect.Denied) && !s.caps.ErrorAborts { // the transaction survives the missing privilege
 		return r, nil
 	}
 	return r, r.Err
@@ -57,17 +69,27 @@ func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, e
 // view returns the parsed definition of an updatable view of one table. It returns nil if name refers to anything else.
 func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error) {
 	query, err := meta.ViewQuery(ctx, s.Session.Catalog(), s.dialect.ID(), name.Schema, name.Table)
-	if err != nil || query == "" {
+	if err != nil {
 		return nil, err
 	}
+	if query == "" {
+		return nil, nil
+	}
+
 	if s.LocksReads && !plan.Writes(s.Statement) {
-		if reads, err := sqlparse.ReadsOf(s.dialect.ID(), 0, query, sqlparse.Read); err != nil || len(reads.Selects) > 1 {
+		reads, err := sqlparse.ReadsOf(s.dialect.ID(), 0, query, sqlparse.Read)
+		mayHaveSubqueries := err != nil || len(reads.Selects) > 1
+		if mayHaveSubqueries {
 			return nil, sqlparse.Refuse("a query of the view "+name.Table+", which has subqueries", "read its tables")
 		}
 	}
+
 	view, ok, err := sqlparse.ReadView(s.dialect.ID(), query)
-	if err != nil || !ok {
+	if err != nil {
 		return nil, err
+	}
+	if !ok {
+		return nil, nil
 	}
 	return &view, nil
 }
@@ -78,7 +100,8 @@ func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error)
 // privileges show up in the table's Hazards. In that case the table is dropped from the cache instead, so that the next
 // statement reads its schema again.
 func (s *Step) verify(t plan.Target) {
-	if (s.Strategy == plan.Direct || s.Strategy == plan.CheckThenRun) && len(t.Table.Hazards) > 0 {
+	takesNoImages := s.Strategy == plan.Direct || s.Strategy == plan.CheckThenRun
+	if takesNoImages && len(t.Table.Hazards) > 0 {
 		s.dialect.Tables().Invalidate(t.Statement.Schema, t.Statement.Table)
 		return
 	}

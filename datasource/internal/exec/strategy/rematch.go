@@ -39,17 +39,24 @@ func rematch(ctx context.Context, s *Step, run strategy) (session.Result, error)
 		if s.beforeLateRows == nil {
 			return result, err
 		}
-		again := errors.Is(err, journal.ErrRowsMoved)
-		if again {
+
+		runAgain := errors.Is(err, journal.ErrRowsMoved)
+		if runAgain {
+			// Rerun returns nil if the retry policy allows another run.
 			err = s.Rerun(ctx, retry.LateRow, err, s.beforeLateRows)
 		}
-		if err == nil && s.caps.ErrorAborts {
+		if err != nil {
+			return result, err
+		}
+		if s.caps.ErrorAborts {
 			// Only PostgreSQL needs the release. In other databases, the next savepoint of the same name replaces this
 			// one.
-			err = s.beforeLateRows.Release(ctx)
+			if err := s.beforeLateRows.Release(ctx); err != nil {
+				return result, err
+			}
 		}
-		if err != nil || !again {
-			return result, err
+		if !runAgain {
+			return result, nil
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package strategy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -41,10 +40,13 @@ func CannotLock(d dialect.Dialect, err error) bool {
 	if plan.IsRefusal(err) || sqlerr.IsAny(err, errMoreRows, image.ErrUnlockable, image.ErrValue, attempt.ErrOtherTable, rm.ErrNotActive) {
 		return true
 	}
-	class := d.Classify(err)
+
+	// The SQLSTATE classes that begin with 5 mostly report a condition of the server, such as a lack of resources.
 	const tooManyColumns = "54011"
+	class := d.Classify(err)
 	state := sqlerr.SQLState(err)
-	transient := class.Is(dialect.Deadlock) || errors.Is(err, rm.ErrLockConflict) || strings.HasPrefix(state, "5") && state != tooManyColumns
+	serverCondition := strings.HasPrefix(state, "5") && state != tooManyColumns
+	transient := class.Is(dialect.Deadlock) || errors.Is(err, rm.ErrLockConflict) || serverCondition
 	return class.Is(dialect.StatementOnly|dialect.Recoverable) && !transient
 }
 
@@ -71,14 +73,20 @@ func (s *Step) reread(ctx context.Context, held *image.Locks, lookAhead LookAhea
 		return session.Result{}, err
 	}
 	for {
-		before, _ := held.Size()
+		heldBefore, _ := held.Size()
 		result, err := s.runRead(ctx, s.Selections, "", false)
-		for _, sel := range s.Selections {
-			err = cmp.Or(err, sel.addTo(held))
-		}
-		if after, _ := held.Size(); err != nil || after == before {
+		if err != nil {
 			return result, err
 		}
+		for _, sel := range s.Selections {
+			if err := sel.addTo(held); err != nil {
+				return result, err
+			}
+		}
+		if heldAfter, _ := held.Size(); heldAfter == heldBefore { // the run has found no new rows
+			return result, nil
+		}
+
 		if err := s.acquire(ctx, held, false); err != nil {
 			return session.Result{}, err
 		}

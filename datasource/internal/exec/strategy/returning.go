@@ -50,25 +50,26 @@ func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 // returned row needs a before image and b lacks it.
 func recordReturned(ctx context.Context, s *Step, b before, returned image.Image) (err error) {
 	t := b.Target
-	old := image.Image{}
-	now := returned
+	var oldRows image.Image
+	newRows := returned
 	if s.Statement.Kind == sqlparse.Update || len(t.Cascades()) > 0 {
-		old, err = image.Matching(t.Table, b.rows, returned)
+		oldRows, err = image.Matching(t.Table, b.rows, returned)
 		if errors.Is(err, image.ErrNoRow) {
-			err = fmt.Errorf("%w: %w", journal.ErrRowsMoved, err)
+			return fmt.Errorf("%w: %w", journal.ErrRowsMoved, err)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	if s.Statement.Kind == sqlparse.Delete {
-		old = returned
-		now = image.Image{}
+		oldRows = returned
+		newRows = image.Image{}
 	}
-	if err == nil {
-		err = b.cascade.record(ctx)
+
+	if err := b.cascade.record(ctx); err != nil {
+		return err
 	}
-	if err == nil {
-		err = s.recorder.Record(t.Table, old, now)
-	}
-	return err
+	return s.recorder.Record(t.Table, oldRows, newRows)
 }
 
 // returningImages builds the statement with AT's columns added to RETURNING: the image columns, their old values if
@@ -77,12 +78,12 @@ func (s *Step) returningImages(table *schema.Table) session.Command {
 	columns := image.SharedColumns(table)
 	name := s.Statement.Qualifier()
 	list := s.dialect.SelectList(name, columns)
-	n := len(columns)
+	count := len(columns)
 	if s.returnsOld() {
-		list = list + ", " + s.dialect.SelectList("old", columns)
-		n = 2 * n
+		list += ", " + s.dialect.SelectList("old", columns)
+		count += len(columns)
 	}
-	return s.extended(list+", "+s.returner().RowOrigin(table, name), n+originColumns)
+	return s.extended(list+", "+s.returner().RowOrigin(table, name), count+originColumns)
 }
 
 // returnsOld reports whether an UPDATE gets its before image from RETURNING old.column.
@@ -95,13 +96,15 @@ func (s *Step) returnsOld() bool {
 func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error) {
 	columns := image.SharedColumns(b.Table)
 	if len(rows) > 0 {
-		err = checkOrigin(b.Table, rows, len(rows[0])-originColumns)
+		if err := checkOrigin(b.Table, rows, len(rows[0])-originColumns); err != nil {
+			return image.Image{}, err
+		}
 	}
-	if err == nil && s.returnsOld() {
+	if s.returnsOld() {
 		b.rows, err = s.Reader.Decode(b.Table, columns, rows, len(columns))
-	}
-	if err != nil {
-		return image.Image{}, err
+		if err != nil {
+			return image.Image{}, err
+		}
 	}
 	return s.Reader.Decode(b.Table, columns, rows, 0)
 }
@@ -110,15 +113,21 @@ func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error
 // arrives in the same round trip, it is stored in b.
 func runReturningImages(ctx context.Context, s *Step, b *before) (out outcome, returned image.Image, err error) {
 	cmd := s.returningImages(b.Table)
-	if s.Statement.Returns || s.Strategy != plan.Returning && s.Strategy != plan.PipelinedImage {
-		out, err = s.send(ctx, cmd)
-	} else {
+	pipelinedStrategy := s.Strategy == plan.Returning || s.Strategy == plan.PipelinedImage
+	if pipelinedStrategy && !s.Statement.Returns {
 		out, err = runPipelined(ctx, s, b, cmd.Statement)
+	} else {
+		out, err = s.send(ctx, cmd)
 	}
-	if err == nil {
-		returned, err = s.decodeReturned(b, out.Extra)
+	if err != nil {
+		return out, returned, err
 	}
-	if err == nil && b.cascade.selfUpdates && s.Statement.Kind != sqlparse.Delete {
+
+	returned, err = s.decodeReturned(b, out.Extra)
+	if err != nil {
+		return out, returned, err
+	}
+	if b.cascade.selfUpdates && s.Statement.Kind != sqlparse.Delete {
 		// Foreign key actions run after RETURNING, and may have changed the returned rows again.
 		returned, err = readAfter(ctx, s, b.Table, returned)
 	}
@@ -143,11 +152,13 @@ func runPipelined(ctx context.Context, s *Step, b *before, statement dialect.Sta
 	if err != nil {
 		return out, wrap.Unanswered(err)
 	}
-	if len(answers) > 1 {
+
+	if len(answers) > 1 { // the first result is the before image
 		b.rows, err = s.Reader.Decode(b.Table, columns, answers[0], 0)
 	}
 	rows := answers[len(answers)-1]
-	return outcome{session.Result{Summary: session.Affected(len(rows)), Extra: rows}, len(rows)}, err
+	result := session.Result{Summary: session.Affected(len(rows)), Extra: rows}
+	return outcome{Result: result, count: len(rows)}, err
 }
 
 // checkOrigin verifies that the rows come from the cached table, by comparing the OID in the given column. The same
@@ -171,11 +182,19 @@ func runReturningKeys(ctx context.Context, s *Step) (out outcome, rows []image.I
 	}
 	out, err = runReturningColumns(ctx, s, columns)
 	rows = make([]image.Image, len(s.Targets))
-	for i, offset := 0, 0; i < len(rows) && err == nil; i++ {
-		rows[i], err = decodeTarget(ctx, s, s.Targets[i], columns[i], out.Extra, offset)
+	if err != nil {
+		return out, rows, err
+	}
+
+	offset := 0
+	for i, t := range s.Targets {
+		rows[i], err = decodeTarget(ctx, s, t, columns[i], out.Extra, offset)
+		if err != nil {
+			return out, rows, err
+		}
 		offset += len(columns[i])
 	}
-	return out, rows, err
+	return out, rows, nil
 }
 
 // runReturningColumns runs the statement with columns[i] of each target i added to its result. These columns are hidden

@@ -59,8 +59,11 @@ func NewSegment(env Env, batcher session.Batcher) *Segment {
 // whether the statement was appended.
 func (g *Segment) Add(ctx context.Context, call Call) (bool, error) {
 	s := NewStep(g.Env, call)
-	if err := s.MakePlan(ctx); err != nil || !s.fitsSegments() {
+	if err := s.MakePlan(ctx); err != nil {
 		return false, err
+	}
+	if !s.fitsSegments() {
+		return false, nil
 	}
 	if len(s.Targets) > 0 && !g.prepared[s.Targets[0].Table] {
 		g.prepared[s.Targets[0].Table] = true
@@ -78,7 +81,10 @@ func (g *Segment) Add(ctx context.Context, call Call) (bool, error) {
 
 // Worthwhile reports whether running the statements together is worth the savepoint that a segment may need.
 func (g *Segment) Worthwhile() bool {
-	return len(g.Steps) >= largeSegment || len(g.Steps) > 1 && g.Session.Savepoints(segmentSavepoint) < attempt.MaxSubtransactions
+	if len(g.Steps) >= largeSegment {
+		return true
+	}
+	return len(g.Steps) > 1 && g.Session.Savepoints(segmentSavepoint) < attempt.MaxSubtransactions
 }
 
 // fitsSegments reports whether the statement can be part of a segment. That requires all queries for its images to be
@@ -91,13 +97,24 @@ func (s *Step) fitsSegments() bool {
 		// query's lock before the rows of later statements.
 		return st.Kind == sqlparse.Read && st.Lock == sqlparse.Lock{} && !st.NestedLock
 	}
-	if len(s.Targets) != 1 || st.Joined != nil || s.FiresTriggers() || s.OneWay() || s.Threshold() {
+
+	if len(s.Targets) != 1 || st.Joined != nil {
+		return false
+	}
+	if s.FiresTriggers() || s.OneWay() || s.Threshold() { // each of these needs extra queries of its own
 		return false
 	}
 	t := s.Targets[0]
-	if t.View != nil || s.Cascades() && st.Kind != sqlparse.Delete || len(t.Table.Unproven) > 0 && s.TouchesRows() {
+	if t.View != nil {
 		return false
 	}
+	if s.Cascades() && st.Kind != sqlparse.Delete {
+		return false
+	}
+	if len(t.Table.Unproven) > 0 && s.TouchesRows() { // see checkNotValidConstraints
+		return false
+	}
+
 	switch s.Strategy {
 	case plan.Returning, plan.KeylessReturning, plan.PipelinedImage, plan.ImageReturning:
 		// The segment queues for its rows before any statement runs. A subquery may select different rows once the
@@ -105,10 +122,19 @@ func (s *Step) fitsSegments() bool {
 		foreseeable := !st.WhereHasSubquery || len(s.KnownRows().Rows) > 0
 		return foreseeable && !slices.ContainsFunc(st.Set, t.Table.IsKey)
 	case plan.UpsertReturning:
-		return st.Conflict == sqlparse.Skip || !t.Table.Partitioned && len(s.Conflicts) > 0 && len(s.Conflicts) <= SearchesPerQuery &&
-			!slices.ContainsFunc(s.Conflicts, func(c plan.Conflict) bool { return c.Inexact != nil })
+		if st.Conflict == sqlparse.Skip {
+			return true
+		}
+		fitsOneQuery := len(s.Conflicts) > 0 && len(s.Conflicts) <= SearchesPerQuery
+		return !t.Table.Partitioned && fitsOneQuery && !s.hasInexactSearch()
 	}
 	return false
+}
+
+// hasInexactSearch reports whether any of an upsert's searches for conflicting rows is inexact. See
+// plan.Conflict.Inexact.
+func (s *Step) hasInexactSearch() bool {
+	return slices.ContainsFunc(s.Conflicts, func(c plan.Conflict) bool { return c.Inexact != nil })
 }
 
 // fits reports whether s can join the statements that are already in the segment. DELETEs with cascades share a segment
@@ -118,7 +144,10 @@ func (g *Segment) fits(s *Step) bool {
 		return true
 	}
 	first := g.Steps[0]
-	return first.Cascades() == s.Cascades() && (!s.Cascades() || first.Targets[0].Table == s.Targets[0].Table)
+	if !s.Cascades() {
+		return !first.Cascades()
+	}
+	return first.Cascades() && first.Targets[0].Table == s.Targets[0].Table
 }
 
 // Prepare schedules the schema checks. It checks a table once rather than for each statement, unless a later statement
@@ -159,8 +188,11 @@ func (g *Segment) Run(ctx context.Context) ([]session.Result, error) {
 // Finish checks for writes by unknown triggers or foreign keys, and releases the segment's savepoint. Call it after Run
 // has succeeded and its results have been accepted.
 func (g *Segment) Finish(ctx context.Context) error {
-	if err := g.Unseen.Check(ctx, g.Session); err != nil || g.Savepoint == nil {
+	if err := g.Unseen.Check(ctx, g.Session); err != nil {
 		return err
+	}
+	if g.Savepoint == nil {
+		return nil
 	}
 	return g.Savepoint.Release(ctx)
 }

@@ -25,7 +25,7 @@ func (k rowKeys) add(ctx context.Context, s *Step, rows image.Image) {
 	var mode lockMode
 	table := s.Targets[0].Table
 	if s.debitMode(ctx) == journal.SharedDebit {
-		mode = lockMode{true, counter.Group(table)}
+		mode = lockMode{shared: true, group: counter.Group(table)}
 	}
 	if k[mode] == nil {
 		k[mode] = new(s.Session.Source.EmptyLocks)
@@ -68,10 +68,11 @@ func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
 			peeks = append(peeks, session.Command{Statement: query, Extra: len(columns)})
 		}
 	}
-	answers, err := g.read(ctx, peeks)
+
+	answers, err := g.read(ctx, peeks) // after an error, answers may still have the earlier results
 	for i, answer := range answers {
 		s := peeking[i]
-		table := peeking[i].Targets[0].Table
+		table := s.Targets[0].Table
 		if rows, err := s.Reader.Decode(table, rowread.KeyColumns(table), answer.Extra, 0); err == nil {
 			// Ignore errors, since the keys are only a hint.
 			keys.add(ctx, s, rows)

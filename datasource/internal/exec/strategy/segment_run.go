@@ -90,9 +90,10 @@ func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
 	before := make([]session.Command, len(g.Steps))
 	for i, s := range g.Steps {
 		before[i] = s.beforeQuery()
-		if before[i].SQL != "" && (s.Strategy != plan.PipelinedImage || s.isConditional()) {
+		mayMeetLateRows := before[i].SQL != "" && (s.Strategy != plan.PipelinedImage || s.isConditional())
+		if mayMeetLateRows {
+			// A row may start to match after the image is read, which requires a rollback.
 			if err := g.allowRewind(ctx); err != nil {
-				// A row may start to match after the image is read, which requires a rollback.
 				return nil, err
 			}
 		}
@@ -164,50 +165,75 @@ func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error
 func (g *Segment) runCascading(ctx context.Context) ([]session.Result, error) {
 	s := g.Steps[0]
 	queries := make([]session.Command, len(g.Steps))
-	for i, each := range g.Steps {
-		queries[i] = each.beforeQuery()
+	for i, step := range g.Steps {
+		queries[i] = step.beforeQuery()
 	}
 	g.startRecording(ctx, s)
-	b := before{Target: s.Targets[0]}
-	answers, err := g.read(ctx, queries)
-	if err == nil {
-		b.rows, err = s.Reader.Decode(b.Table, image.SharedColumns(b.Table), allExtra(answers), 0)
-	}
-	if err == nil {
-		b.rows, err = distinct(b.Table, b.rows)
-	}
-	if err == nil {
-		b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
-	}
+	b, err := g.readCombinedBefore(ctx, queries)
 	if err != nil {
 		return nil, err
 	}
-	// In these cases one statement may change the rows of another, or the checks for triggers and row-level security
-	// are needed. A segment can handle neither.
-	if c := b.cascade; c.nested || c.selfUpdates || slices.ContainsFunc(c.sets, func(set rowSet) bool {
-		return len(set.table.Triggers) > 0 || set.table.Policies ||
-			slices.ContainsFunc(set.table.References, func(key schema.Reference) bool { return key.Policies })
-	}) {
+	if !b.cascade.fitsSegment() {
 		return nil, errOneByOne
 	}
-	_, results, err := g.send(ctx, make([]session.Command, len(g.Steps)))
+
+	noImageQueries := make([]session.Command, len(g.Steps))
+	_, results, err := g.send(ctx, noImageQueries)
 	if err != nil {
 		return results, err
 	}
-	gone, err := s.decodeReturned(&b, allExtra(results))
-	if err == nil {
-		g.matched[s] = gone
-		err = recordReturned(ctx, s, b, gone)
-	}
+
+	deleted, err := s.decodeReturned(&b, allExtra(results))
 	if err != nil {
 		return nil, err
 	}
-	for i, each := range g.Steps {
-		each.found = []int{len(results[i].Extra)}
+	g.matched[s] = deleted
+	if err := recordReturned(ctx, s, b, deleted); err != nil {
+		return nil, err
+	}
+	for i, step := range g.Steps {
+		step.found = []int{len(results[i].Extra)}
 	}
 	return results, nil
 }
 
+// readCombinedBefore runs the before image queries of a segment of DELETEs, and returns their rows as one image,
+// together with its cascade.
+func (g *Segment) readCombinedBefore(ctx context.Context, queries []session.Command) (before, error) {
+	s := g.Steps[0]
+	b := before{Target: s.Targets[0]}
+	answers, err := g.read(ctx, queries)
+	if err != nil {
+		return b, err
+	}
+	b.rows, err = s.Reader.Decode(b.Table, image.SharedColumns(b.Table), allExtra(answers), 0)
+	if err != nil {
+		return b, err
+	}
+	b.rows, err = distinct(b.Table, b.rows)
+	if err != nil {
+		return b, err
+	}
+	b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
+	return b, err
+}
+
+// fitsSegment reports whether the DELETEs that cause the cascade can run together.
+func (c *cascade) fitsSegment() bool {
+	if c.nested || c.selfUpdates { // one statement may change the rows of another
+		return false
+	}
+	// A segment cannot run the checks for triggers and row-level security.
+	leadsToPolicies := func(key schema.Reference) bool { return key.Policies }
+	for _, set := range c.sets {
+		if len(set.table.Triggers) > 0 || set.table.Policies || slices.ContainsFunc(set.table.References, leadsToPolicies) {
+			return false
+		}
+	}
+	return true
+}
+
+// allExtra returns the values of AT's added columns for the rows of all results.
 func allExtra(results []session.Result) (rows [][]any) {
 	for _, r := range results {
 		rows = append(rows, r.Extra...)

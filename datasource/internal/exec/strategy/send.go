@@ -51,7 +51,7 @@ func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, erro
 	if err != nil {
 		return outcome{}, fmt.Errorf("table %s: count the rows changed: %w", s.Statement.Table, err)
 	}
-	return outcome{result, int(count)}, nil
+	return outcome{Result: result, count: int(count)}, nil
 }
 
 // run sends the statement as the application wrote it.

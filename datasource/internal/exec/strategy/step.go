@@ -94,9 +94,20 @@ type strategy func(context.Context, *Step) (session.Result, error)
 func NewStep(env Env, call Call) *Step {
 	scope := env.State.Scope()
 	s := &Step{
-		Plan: plan.Plan{Input: plan.Input{Dialect: env.Session.Dialect, Statement: call.Request.Parsed, Args: call.Args, LocksOnly: scope.LocksOnly}},
-		Env:  env, Request: call.Request, LocksReads: call.LocksReads, Began: time.Now(),
-		fetch: call.Fetch, dialect: env.Session.Dialect, caps: env.Session.Caps, recorder: env.Journal.Recorder(scope.XID),
+		Plan: plan.Plan{Input: plan.Input{
+			Dialect:   env.Session.Dialect,
+			Statement: call.Request.Parsed,
+			Args:      call.Args,
+			LocksOnly: scope.LocksOnly,
+		}},
+		Env:        env,
+		Request:    call.Request,
+		LocksReads: call.LocksReads,
+		Began:      time.Now(),
+		fetch:      call.Fetch,
+		dialect:    env.Session.Dialect,
+		caps:       env.Session.Caps,
+		recorder:   env.Journal.Recorder(scope.XID),
 	}
 	s.recorder.Statement = call.Request.Parsed
 	s.recorder.Args = call.Args
@@ -121,7 +132,12 @@ func (s *Step) ChangesRows() bool { return s.Strategy != plan.Direct && plan.Wri
 
 // TouchesRows reports whether the statement changes or locks rows that exist already.
 func (s *Step) TouchesRows() bool {
-	return s.Strategy != plan.Direct && (s.Statement.Kind != sqlparse.Insert || s.Statement.Conflict != 0 || s.Statement.Wrapped != nil)
+	if s.Strategy == plan.Direct {
+		return false
+	}
+	st := s.Statement
+	plainInsert := st.Kind == sqlparse.Insert && st.Conflict == 0 && st.Wrapped == nil
+	return !plainInsert
 }
 
 // Cascades reports whether foreign keys may change other rows along with the statement's.
@@ -219,12 +235,15 @@ func (s *Step) prepareUndo(ctx context.Context) error {
 	err := s.Session.Source.UndoLog.CheckPrivileges(ctx, s.Session.Catalog())
 	s.recorder.Path = s.Session.Path()
 	s.recorder.Targets = s.Targets
+	if err != nil {
+		return err
+	}
 	for _, t := range s.Targets {
-		if err == nil {
-			err = s.readSettings(ctx, t.Table)
+		if err := s.readSettings(ctx, t.Table); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // readSettings saves the session settings that the table's policies and triggers read. A rollback needs the same

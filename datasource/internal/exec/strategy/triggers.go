@@ -31,23 +31,38 @@ func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err
 			return result, err
 		}
 	}
+
 	s.countsWrites = s.HidesWrites()
 	result, err = s.runStrategy(ctx)
 	if err != nil {
 		return result, err
 	}
-	err = cmp.Or(checkHiddenWrites(s), checkSecured(ctx, s))
-	if err == nil && slices.ContainsFunc(s.Changes(), func(c rollback.Change) bool { return needsTrial(s, c) }) {
-		err = tryUndo(ctx, s)
+
+	err = checkUndoPossible(ctx, s)
+	if checkpoint == nil {
+		return result, err
 	}
-	switch {
-	case checkpoint == nil:
-	case err == nil:
-		err = checkpoint.Release(ctx)
-	case plan.IsRefusal(err):
+	if err == nil {
+		return result, checkpoint.Release(ctx)
+	}
+	if plan.IsRefusal(err) {
 		_ = checkpoint.Rewind(ctx) // If the rewind fails, Changed stays set, which fails the transaction.
 	}
 	return result, err
+}
+
+// checkUndoPossible refuses a statement that has just run if it has changed hidden rows, or if a trial of its
+// rollback fails.
+func checkUndoPossible(ctx context.Context, s *Step) error {
+	hiddenErr := checkHiddenWrites(s)
+	securedErr := checkSecured(ctx, s)
+	if err := cmp.Or(hiddenErr, securedErr); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(s.Changes(), func(c rollback.Change) bool { return needsTrial(s, c) }) {
+		return tryUndo(ctx, s)
+	}
+	return nil
 }
 
 // needsTrial reports whether the undo of a change might fire a trigger or violate a policy, so that tryUndo must test
@@ -56,18 +71,33 @@ func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err
 // The user may lack the privilege to see a table's triggers. A column that changed although the statement did not
 // assign it is then taken as evidence of a hidden trigger.
 func needsTrial(s *Step, c rollback.Change) bool {
-	unexplained := func(name string) bool {
-		column, _ := c.Table.Column(name)
-		return !column.HoldsTime() && slices.ContainsFunc(s.Targets, func(t plan.Target) bool {
-			return t.Table == c.Table && t.Updated() != nil &&
-				!slices.ContainsFunc(t.Updated(), func(set string) bool { return strings.EqualFold(set, name) })
-		})
+	if s.policiesMayForbid() {
+		return true
 	}
-	return s.policiesMayForbid() || slices.ContainsFunc(c.Table.Triggers, func(r schema.Trigger) bool {
-		if c.Kind == sqlparse.Update {
-			return r.Update || r.Name == schema.Unseen && slices.ContainsFunc(c.Assigned(), unexplained)
+	unexplained := func(column string) bool { return isUnexplainedChange(s, c.Table, column) }
+	return slices.ContainsFunc(c.Table.Triggers, func(trigger schema.Trigger) bool {
+		switch c.Kind {
+		case sqlparse.Update:
+			return trigger.Update || (trigger.Name == schema.Unseen && slices.ContainsFunc(c.Assigned(), unexplained))
+		case sqlparse.Insert: // the undo is a DELETE
+			return trigger.Delete || (trigger.Insert && !trigger.Local)
+		case sqlparse.Delete: // the undo is an INSERT
+			return trigger.Insert
+		default:
+			return false
 		}
-		return c.Kind == sqlparse.Insert && (r.Delete || r.Insert && !r.Local) || c.Kind == sqlparse.Delete && r.Insert
+	})
+}
+
+// isUnexplainedChange reports whether the statement updates table without assigning the named column, so that a
+// change of the column suggests a trigger. It is false for columns that hold a time.
+func isUnexplainedChange(s *Step, table *schema.Table, name string) bool {
+	if column, _ := table.Column(name); column.HoldsTime() {
+		return false
+	}
+	isColumn := func(assigned string) bool { return strings.EqualFold(assigned, name) }
+	return slices.ContainsFunc(s.Targets, func(t plan.Target) bool {
+		return t.Table == table && t.Updated() != nil && !slices.ContainsFunc(t.Updated(), isColumn)
 	})
 }
 
@@ -94,11 +124,20 @@ func tryUndo(ctx context.Context, s *Step) error {
 	if err := checkpoint.Discard(ctx); err != nil {
 		return cmp.Or(failure, err)
 	}
-	if all, _ := recentRows(s); failure == nil && written.Statements > 0 && written.Rows > all+probed {
-		return hiddenWrites(s)
-	} else if failure == nil {
-		return nil
+
+	if failure != nil {
+		return explainFailedTrial(s, failure)
 	}
+	imaged, _ := recentRows(s)
+	if written.Statements > 0 && written.Rows > imaged+probed { // a trigger has written other rows during the undo
+		return hiddenWrites(s)
+	}
+	return nil
+}
+
+// explainFailedTrial returns the error for a trial rollback that has failed. If policies or triggers may be
+// responsible, it is a refusal that names them.
+func explainFailedTrial(s *Step, failure error) error {
 	if forbidden(s, failure) {
 		return sqlparse.Refuse(fmt.Sprintf("table %s: a trial shows that this role could not roll the statement back: %v", s.Targets[0].Table.Name, failure),
 			"let the row-level security policies allow the opposite change of these rows, or use a role with BYPASSRLS for this data source")
@@ -128,7 +167,8 @@ func forbidden(s *Step, err error) bool {
 	// SET NULL can make a row invisible to the session. The row is then recorded as deleted, and the undo collides with
 	// it when it tries to insert it again.
 	lostSight := len(s.secured) > 0 && (class.Is(dialect.Duplicate) || errors.Is(err, rollback.ErrDirty))
-	return errors.Is(err, rollback.ErrHidden) || s.policiesMayForbid() && class.Is(dialect.Denied) || lostSight
+	denied := s.policiesMayForbid() && class.Is(dialect.Denied)
+	return errors.Is(err, rollback.ErrHidden) || denied || lostSight
 }
 
 // tryAsOwnRole repeats a trial rollback under the data source's own role, instead of the role that the application has
@@ -167,8 +207,8 @@ func (s *Step) counting(ctx context.Context, work func() error) (dialect.Writes,
 // recentRows returns the number of rows in the statement's images, and how many of them existed before the statement.
 func recentRows(s *Step) (all, existing int) {
 	for _, c := range s.Changes() {
-		all = all + max(len(c.Before.Rows), len(c.After.Rows))
-		existing = existing + len(c.Before.Rows)
+		all += max(len(c.Before.Rows), len(c.After.Rows))
+		existing += len(c.Before.Rows)
 	}
 	return all, existing
 }
@@ -180,10 +220,15 @@ func recentRows(s *Step) (all, existing int) {
 // only if a trigger ran a writing statement, and to a foreign key only if a foreign key could have acted.
 func checkHiddenWrites(s *Step) error {
 	_, existing := recentRows(s)
-	cascades := s.caps.CountsCascades && existing > 0 && slices.ContainsFunc(s.Targets, func(t plan.Target) bool {
+	mayCascade := func(t plan.Target) bool {
 		return meta.NeedOf(t.Table, t.Updated() == nil, t.Updated()) == meta.NeedReferences
-	})
-	if w := s.Written; w.Statements > 0 && w.Rows > surelyWritten(s) || cascades && w.Rows-w.Inserted > existing {
+	}
+	countsCascades := s.caps.CountsCascades && existing > 0 && slices.ContainsFunc(s.Targets, mayCascade)
+
+	written := s.Written
+	byTrigger := written.Statements > 0 && written.Rows > surelyWritten(s)
+	byForeignKey := countsCascades && written.Rows-written.Inserted > existing
+	if byTrigger || byForeignKey {
 		return hiddenWrites(s)
 	}
 	return nil

@@ -38,23 +38,28 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	if err != nil {
 		return session.Result{}, err
 	}
+
 	out, err := s.run(ctx)
-	if err == nil {
-		err = cascade.record(ctx)
-	}
 	if err != nil {
+		return session.Result{}, err
+	}
+	if err := cascade.record(ctx); err != nil {
 		return session.Result{}, err
 	}
 	if t.Statement.Conflict == sqlparse.Skip && out.count == 0 {
 		return out.Result, nil
 	}
-	if s.foreseen != nil { // findSkipped may have added rows to s.foreseen while the statement ran.
+
+	if s.foreseen != nil { // findSkipped may have added rows to s.lockedConflicts while the statement ran.
 		old = *s.foreseen
 		s.Met = old.rows
 	}
 	if s.needsGuard() && len(old.found) == 0 && out.count == len(t.Statement.Rows) {
-		// No row conflicted, so the statement acted as a plain INSERT.
-		if keys, generated, err := s.NewKeys(); err == nil && generated >= 0 && len(t.Table.PrimaryKey) == 1 {
+		// No row conflicted, so the statement acted as a plain INSERT. If its keys were generated, they identify its
+		// rows. Otherwise the searches below find them.
+		keys, generated, err := s.NewKeys()
+		hasGeneratedKeys := err == nil && generated >= 0 && len(t.Table.PrimaryKey) == 1
+		if hasGeneratedKeys {
 			after, err := readInserted(ctx, s, out, keys, generated, len(keys))
 			if err != nil {
 				return session.Result{}, err
@@ -62,6 +67,7 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 			return out.Result, s.recorder.Record(t.Table, image.Image{}, after)
 		}
 	}
+
 	now, err := findUpserted(ctx, s)
 	if err != nil {
 		return session.Result{}, err
@@ -74,14 +80,17 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	// Conflicting rows count as found, because the statement may have changed the unique values by which they
 	// conflicted.
 	maps.Copy(now.found, old.found)
-	if st := t.Statement; st.Conflict != sqlparse.Skip && !st.Ignores && len(now.found)+len(unsearched) < len(st.Rows) {
+	st := t.Statement
+	maySkipRows := st.Conflict == sqlparse.Skip || st.Ignores
+	if !maySkipRows && len(now.found)+len(unsearched) < len(st.Rows) {
 		return session.Result{}, keyUnknown(t.Table, "%d rows were inserted or changed, %d are found by their unique values", len(st.Rows), len(now.found))
 	}
-	tally, err := recordUpsert(ctx, s, old.rows, now.rows, old.certain)
-	if err == nil {
-		err = checkUpsertCount(ctx, s, tally, out.count)
-	}
+
+	rowCounts, err := recordUpsert(ctx, s, old.rows, now.rows, old.certain)
 	if err != nil {
+		return session.Result{}, err
+	}
+	if err := checkUpsertCount(ctx, s, rowCounts, out.count); err != nil {
 		return session.Result{}, err
 	}
 	return out.Result, phantoms.finish(ctx, s, old.rows, now.rows)
@@ -97,14 +106,16 @@ func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 	if !s.caps.RowLocks && st.Conflict != sqlparse.Skip {
 		return nil // the database has only one writer at a time
 	}
-	var found bool
+
+	var countsMatched bool // whether the connection uses clientFoundRows
 	if st.Conflict == sqlparse.Change {
 		var err error
-		found, err = s.Session.Source.CountsFound(ctx)
+		countsMatched, err = s.Session.Source.CountsFound(ctx)
 		if err != nil && !s.Session.Source.TrialImpossible(err) {
 			return err
 		}
-		if (found || err != nil) && n.made > 0 {
+		mayCountMatched := countsMatched || err != nil
+		if mayCountMatched && n.made > 0 {
 			// With clientFoundRows, a phantom that the statement leaves unchanged counts as 1, just like a new row.
 			if err := s.refusePhantoms(ctx, "an INSERT that updates rows, with clientFoundRows",
 				"use REPEATABLE READ, or a connection without clientFoundRows"); err != nil {
@@ -112,30 +123,38 @@ func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 			}
 		}
 	}
-	due := n.made + 2*n.changed
+
+	expected := n.made + 2*n.changed
 	unchanged := n.before - n.changed
 	switch {
-	case len(st.Rows) > 1 && slices.ContainsFunc(s.Conflicts, func(c plan.Conflict) bool { return c.Inexact != nil }):
+	case len(st.Rows) > 1 && s.hasInexactSearch():
 		return nil // The count proves nothing here, but lockConflicts has already ruled out phantoms.
 	case st.Conflict == sqlparse.Skip:
+		// The expected count needs no adjustment.
 	case st.Conflict == sqlparse.Replace && n.after >= len(st.Rows):
 		// A replaced row counts twice, unless the new row is identical.
-		due = min(count, len(st.Rows)+n.before)
-	case st.Conflict == sqlparse.Replace, n.made+n.before < len(st.Rows), unchanged > 0 && count > due+unchanged:
+		expected = min(count, len(st.Rows)+n.before)
+	case st.Conflict == sqlparse.Replace,
+		n.made+n.before < len(st.Rows),
+		unchanged > 0 && count > expected+unchanged:
 		// The INSERT's rows conflict with each other, or several conflict with the same existing row.
 		return refuseUncounted(ctx, s)
-	case unchanged > 0 && count > due:
+	case unchanged > 0 && count > expected:
 		// An unchanged row can be counted too. That happens with clientFoundRows, and when NULL is assigned again to a
 		// column whose default is not NULL.
-		if found || n.made == 0 && st.Selected == nil {
+		if countsMatched || (n.made == 0 && st.Selected == nil) {
 			return nil
 		}
-		if level, err := s.phantomLevel(ctx); err != nil || level == "" {
+		level, err := s.phantomLevel(ctx)
+		if err != nil {
 			return err
 		}
+		if level == "" { // phantoms are impossible
+			return nil
+		}
 	}
-	if count != due {
-		return journal.RowsMoved(s.Targets[0].Table, "the INSERT counts %d rows, where %d are due", count, due)
+	if count != expected {
+		return journal.RowsMoved(s.Targets[0].Table, "the INSERT counts %d rows, where %d are due", count, expected)
 	}
 	return nil
 }
@@ -156,40 +175,51 @@ func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	}
 	b := before{Target: s.Targets[0]}
 	old, err := lockConflicts(ctx, s)
-	if s.Fallback != nil && (plan.IsRefusal(err) || err == nil && len(old.exact) < len(b.Statement.Rows) && s.MayMissConflicts()) {
-		s.Plan = *s.Fallback
-		return writableCTE(ctx, s)
+	someRowsNotFound := err == nil && len(old.exact) < len(b.Statement.Rows)
+	if s.Fallback != nil {
+		needsFallback := plan.IsRefusal(err) || (someRowsNotFound && s.MayMissConflicts())
+		if needsFallback {
+			s.Plan = *s.Fallback
+			return writableCTE(ctx, s)
+		}
 	}
 	s.Met = old.rows
-	b.rows = old.rows
-	if err == nil {
-		b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
-	}
-	if err == nil && s.caps.ReturnsImages && len(old.exact) < len(b.Statement.Rows) && len(s.Conflicts) > 0 {
-		err = s.expectLateRows(ctx)
-	}
 	if err != nil {
 		return session.Result{}, err
 	}
+
+	b.rows = old.rows
+	b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
+	if err != nil {
+		return session.Result{}, err
+	}
+	if s.caps.ReturnsImages && someRowsNotFound && len(s.Conflicts) > 0 {
+		if err := s.expectLateRows(ctx); err != nil {
+			return session.Result{}, err
+		}
+	}
+
 	run := upsertReturningKeys
 	if s.caps.ReturnsImages {
 		run = upsertReturningImages
 	}
-	r, err := run(ctx, s, b)
-	if err == nil {
-		err = b.cascade.record(ctx)
-	}
+	result, err := run(ctx, s, b)
 	if err != nil {
 		return session.Result{}, err
 	}
-	tally, err := recordUpsert(ctx, s, b.rows, r.after, r.returned)
+
+	if err := b.cascade.record(ctx); err != nil {
+		return session.Result{}, err
+	}
+	rowCounts, err := recordUpsert(ctx, s, b.rows, result.after, result.returned)
 	if err != nil {
 		return session.Result{}, err
 	}
-	if tally.made > len(r.returned.Rows)-r.updated {
+	insertedByServer := len(result.returned.Rows) - result.updated
+	if rowCounts.made > insertedByServer {
 		return session.Result{}, journal.RowsMoved(b.Table, "the INSERT changed a row that it did not meet before")
 	}
-	return withInsertID(ctx, s, r.outcome)
+	return withInsertID(ctx, s, result.outcome)
 }
 
 // upserted holds the result of an upsert with RETURNING.
@@ -210,6 +240,9 @@ func upsertReturningImages(ctx context.Context, s *Step, b before) (r upserted, 
 	r.after = r.returned
 	r.updated = countUpdated(r.Extra)
 	keys, err := rowread.Keys(b.Table, r.returned)
+	if err != nil {
+		return r, err
+	}
 	if len(keys) > 0 && b.Table.Partitioned && b.Statement.Conflict == sqlparse.Change {
 		r.updated, err = s.returner().CountUpdated(ctx, s.Session, b.Table, keys)
 	}
@@ -238,8 +271,9 @@ func upsertReturningKeys(ctx context.Context, s *Step, b before) (r upserted, er
 		r.after.Rows = slices.Concat(r.after.Rows, b.rows.Rows)
 	}
 	r.after, err = readAfter(ctx, s, b.Table, r.after)
-	if err == nil {
-		r.after, err = distinct(b.Table, r.after)
+	if err != nil {
+		return r, err
 	}
+	r.after, err = distinct(b.Table, r.after)
 	return r, err
 }

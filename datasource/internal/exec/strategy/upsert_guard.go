@@ -29,33 +29,42 @@ func guardUpsert(ctx context.Context, s *Step, run strategy) (session.Result, er
 	if !s.guardable() {
 		return run(ctx, s)
 	}
+
 	searches := likelyConflicts(ctx, s)
 	lock := s.dialect.ForUpdate(dialect.LockValues, "")
-	for locked := -1; ; searches = s.Conflicts {
-		old, err := searchConflicts(ctx, s, searches, lock)
+	isRepeat := false
+	lockedRows := 0 // the number of rows that were locked for the previous run
+	for {
+		existing, err := searchConflicts(ctx, s, searches, lock)
 		if err != nil {
 			return session.Result{}, err
 		}
-		if len(old.rows.Rows) <= locked {
+		if isRepeat && len(existing.rows.Rows) <= lockedRows {
 			// The search found no new rows, so the guard failed for another reason, such as duplicates among the
 			// INSERT's own rows. Run without the guard.
 			return run(ctx, s)
 		}
-		text := s.Request.SQL
-		if locked >= 0 {
-			s.Request.SQL = withExistingIDs(s, old)
+		lockedRows = len(existing.rows.Rows)
+
+		originalSQL := s.Request.SQL
+		if isRepeat {
+			s.Request.SQL = withExistingIDs(s, existing)
 		}
-		s.foreseen = &old
-		locked = len(old.rows.Rows)
+		s.foreseen = &existing // turns the guard on; see Step.send
 		result, err := run(ctx, s)
-		s.Request.SQL = text
+		s.Request.SQL = originalSQL
 		s.foreseen = nil
-		if s.Changed || !errors.Is(err, retry.UnforeseenRow) && !plan.IsRefusal(err) {
+
+		mayRepeat := !s.Changed && (errors.Is(err, retry.UnforeseenRow) || plan.IsRefusal(err))
+		if !mayRepeat {
 			return result, err
 		}
 		if err := s.Rerun(ctx, retry.UnforeseenRow, err, nil); err != nil {
 			return session.Result{}, err
 		}
+
+		isRepeat = true
+		searches = s.Conflicts
 		if s.Statement.Conflict == sqlparse.Skip {
 			// The INSERT holds shared locks on the rows that it skipped, and upgrading them could deadlock.
 			lock = s.dialect.(dialect.UpsertGuard).ForShare()
@@ -91,11 +100,14 @@ func withExistingIDs(s *Step, old conflicts) string {
 // decides which row is updated.
 func (c conflicts) idsByRow(column string) (map[int]int64, bool) {
 	ids := map[int]int64{}
-	for row, met := range c.met {
-		for i, existing := range met {
+	for row, existingRows := range c.met {
+		for i, existing := range existingRows {
 			field, _ := existing.Field(column)
 			id, err := strconv.ParseInt(image.KeyText(field.Value), 10, 64)
-			if err != nil || i > 0 && id != ids[row] {
+			if err != nil {
+				return nil, false
+			}
+			if i > 0 && id != ids[row] { // the INSERT row conflicts with two different rows
 				return nil, false
 			}
 			ids[row] = id
@@ -121,8 +133,11 @@ func likelyConflicts(ctx context.Context, s *Step) (likely []plan.Conflict) {
 	for chunk := range slices.Chunk(s.Conflicts, SearchesPerQuery) {
 		committed, _ := s.Session.ReadUnlocked(ctx, conflictQuery(s, chunk, "1", ""))
 		for i, search := range chunk {
-			numbered := func(row []any) bool { n, _ := dialect.Int(row[0]); return int(n) == i }
-			if slices.ContainsFunc(committed, numbered) || slices.ContainsFunc(own, search.Resembles) {
+			foundBySearch := func(row []any) bool {
+				searchIndex, _ := dialect.Int(row[0]) // see SearchQuery
+				return int(searchIndex) == i
+			}
+			if slices.ContainsFunc(committed, foundBySearch) || slices.ContainsFunc(own, search.Resembles) {
 				likely = append(likely, search)
 			}
 		}
@@ -146,11 +161,13 @@ func preferPrimary(searches []plan.Conflict) []plan.Conflict {
 
 // latestRows returns up to 200 of the rows that the transaction has most recently written to a table.
 func latestRows(j *journal.Journal, table string) (rows []image.Row) {
-	const most = 200
+	const limit = 200 // applies both to the rows and to the changes that are searched
 	changes := j.Changes()
-	for _, e := range slices.Backward(changes[max(len(changes)-most, 0):]) {
-		if e.After.Table == table {
-			rows = append(rows, e.After.Rows[:min(len(e.After.Rows), most-len(rows))]...)
+	recent := changes[max(len(changes)-limit, 0):]
+	for _, change := range slices.Backward(recent) {
+		if change.After.Table == table {
+			count := min(len(change.After.Rows), limit-len(rows))
+			rows = append(rows, change.After.Rows[:count]...)
 		}
 	}
 	return rows
@@ -174,7 +191,8 @@ func sendGuarded(ctx context.Context, s *Step, cmd session.Command) (outcome, er
 	}
 	guard := s.dialect.(dialect.UpsertGuard).FailUnless(st.Table, table, keys)
 	text, ok := st.WithAssignment(cmd.SQL, guard.SQL)
-	if !ok || len(keys) > s.caps.MaxKeys || st.Conflict == sqlparse.Replace && len(keys) > 0 {
+	replacesExisting := st.Conflict == sqlparse.Replace && len(keys) > 0
+	if !ok || len(keys) > s.caps.MaxKeys || replacesExisting { // the guard cannot be used
 		return outcome{}, retry.UnforeseenRow
 	}
 	cmd.SQL = text
@@ -182,13 +200,15 @@ func sendGuarded(ctx context.Context, s *Step, cmd session.Command) (outcome, er
 		cmd.Args = slices.Concat(s.Args, guard.Args)
 		cmd.Rebuilt = true
 	}
+
 	out, err := s.sendAsIs(ctx, cmd)
 	// The server may also reject the guard itself, for example because a privilege is missing. So treat every error
 	// that the guard could cause as an unforeseen row. An error in the application's own statement will occur again in
 	// the next run.
-	if class := s.dialect.Classify(err); class.Is(dialect.StatementOnly) && class.Is(dialect.NotCommitted) &&
-		!class.Is(dialect.Constraint) && !class.Is(dialect.Deadlock) {
-		err = retry.UnforeseenRow
+	class := s.dialect.Classify(err)
+	statementRejected := class.Is(dialect.StatementOnly) && class.Is(dialect.NotCommitted)
+	if statementRejected && !class.Is(dialect.Constraint) && !class.Is(dialect.Deadlock) {
+		return out, retry.UnforeseenRow
 	}
 	return out, err
 }
@@ -209,13 +229,21 @@ func sendSkipping(ctx context.Context, s *Step, cmd session.Command) (outcome, e
 		return outcome{}, err
 	}
 	out, err := s.sendAsIs(ctx, cmd)
-	if err != nil || out.count == 0 || out.count == expected {
+	if err != nil {
 		return out, err
 	}
+	if out.count == 0 || out.count == expected {
+		return out, nil
+	}
+
 	// Avoid a rollback if possible. It leaves gap locks where the new rows were, and the next runs of two concurrent
 	// statements would deadlock on them.
-	if explained, err := findSkipped(ctx, s, len(s.Statement.Rows)-out.count); explained || err != nil {
+	explained, err := findSkipped(ctx, s, len(s.Statement.Rows)-out.count)
+	if err != nil {
 		return out, err
+	}
+	if explained {
+		return out, nil
 	}
 	if err := checkpoint.Rewind(ctx); err != nil {
 		return out, fmt.Errorf("take back an INSERT that skipped unforeseen rows: %w", err)
@@ -232,11 +260,13 @@ func sendSkipping(ctx context.Context, s *Step, cmd session.Command) (outcome, e
 func findSkipped(ctx context.Context, s *Step, skipped int) (bool, error) {
 	table := s.Targets[0].Table
 	mayHaveFreed := func(c rollback.Change) bool {
-		return c.Table.FullName() == table.FullName() && c.Kind != sqlparse.Insert &&
-			(c.Kind == sqlparse.Delete || slices.ContainsFunc(c.Assigned(), table.IsUnique))
+		if c.Table.FullName() != table.FullName() || c.Kind == sqlparse.Insert {
+			return false
+		}
+		return c.Kind == sqlparse.Delete || slices.ContainsFunc(c.Assigned(), table.IsUnique)
 	}
-	zoned := func(search plan.Conflict) bool { return search.DependsOnTimeZone(table) }
-	if slices.ContainsFunc(s.Journal.Changes(), mayHaveFreed) || slices.ContainsFunc(s.Conflicts, zoned) {
+	dependsOnTimeZone := func(search plan.Conflict) bool { return search.DependsOnTimeZone(table) }
+	if slices.ContainsFunc(s.Journal.Changes(), mayHaveFreed) || slices.ContainsFunc(s.Conflicts, dependsOnTimeZone) {
 		return false, nil
 	}
 
@@ -247,19 +277,24 @@ func findSkipped(ctx context.Context, s *Step, skipped int) (bool, error) {
 		query := conflictQuery(s, chunk, "1", "")
 		committed, err := s.Session.Outside().Query(brief, query.SQL, query.Args...)
 		if err != nil {
-			return false, nil
+			return false, nil // without the side connection, the caller rolls the statement back
 		}
 		for _, row := range committed {
-			if n, _ := dialect.Int(row[0]); !s.foreseen.found[chunk[n].Row] {
-				searches = append(searches, chunk[n])
+			searchIndex, _ := dialect.Int(row[0]) // see SearchQuery
+			if search := chunk[searchIndex]; !s.foreseen.found[search.Row] {
+				searches = append(searches, search)
 			}
 		}
 	}
-	met, err := searchConflicts(ctx, s, preferPrimary(searches), s.dialect.(dialect.UpsertGuard).ForShare())
-	if err != nil || len(met.found) != skipped {
+
+	existing, err := searchConflicts(ctx, s, preferPrimary(searches), s.dialect.(dialect.UpsertGuard).ForShare())
+	if err != nil {
 		return false, err
 	}
-	*s.foreseen = met
+	if len(existing.found) != skipped {
+		return false, nil
+	}
+	*s.foreseen = existing
 	return true, nil
 }
 
@@ -279,11 +314,15 @@ func findUpserted(ctx context.Context, s *Step) (conflicts, error) {
 		all = append(all, old.hits...)
 		lock = s.dialect.ForUpdate(dialect.LockValues, "")
 	}
+
 	slices.SortStableFunc(all, func(a, b plan.Conflict) int { return a.Row - b.Row })
-	first := slices.CompactFunc(preferPrimary(all), func(a, b plan.Conflict) bool { return a.Row == b.Row })
-	now, err := searchConflicts(ctx, s, first, lock)
-	if err != nil || len(now.found) == len(first) || len(first) == len(all) {
-		return now, err
+	onePerRow := slices.CompactFunc(preferPrimary(all), func(a, b plan.Conflict) bool { return a.Row == b.Row })
+	written, err := searchConflicts(ctx, s, onePerRow, lock)
+	if err != nil {
+		return written, err
+	}
+	if len(written.found) == len(onePerRow) || len(onePerRow) == len(all) { // all rows were found, or no search is left
+		return written, nil
 	}
 	// A row was not found, because the server stored a value in a different form. Try all indexes.
 	return searchConflicts(ctx, s, all, lock)

@@ -34,11 +34,16 @@ type phantomCheck struct {
 // the search that found the existing rows, and before the statement.
 func startPhantomCheck(ctx context.Context, s *Step, old conflicts) (phantomCheck, error) {
 	allLocked := len(old.hits) == len(s.Conflicts)
-	if !s.caps.ScanLocks || s.LocksOnly || s.Targets[0].Statement.Conflict == sqlparse.Skip || allLocked {
+	skipsConflicts := s.Targets[0].Statement.Conflict == sqlparse.Skip
+	if !s.caps.ScanLocks || s.LocksOnly || skipsConflicts || allLocked {
 		return phantomCheck{}, nil
 	}
-	if level, err := s.phantomLevel(ctx); err != nil || level == "" {
+	level, err := s.phantomLevel(ctx)
+	if err != nil {
 		return phantomCheck{}, err
+	}
+	if level == "" { // phantoms are impossible
+		return phantomCheck{}, nil
 	}
 	start, err := sessionWrites(ctx, s)
 	return phantomCheck{needed: true, start: start}, err
@@ -61,10 +66,14 @@ func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.I
 	}
 	table := s.Targets[0].Table
 	d, err := compare(table, before, after)
-	if err != nil || len(d.made.Rows) == 0 {
+	if err != nil {
 		return err
 	}
-	explained := len(d.gone.Rows) + len(d.was.Rows)
+	if len(d.made.Rows) == 0 { // no row seems to be new, so none can be a phantom
+		return nil
+	}
+
+	explained := len(d.gone.Rows) + len(d.was.Rows) // the updates and deletes that the images explain
 	if s.Targets[0].Statement.Conflict == sqlparse.Replace {
 		explained = len(before.Rows)
 	}
@@ -73,9 +82,10 @@ func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.I
 		return err
 	}
 	if c.start != nil && end != nil {
-		written := end.Plus(-1, *c.start)
-		counts := written.Inserted >= len(d.made.Rows) // A server that only imitates MySQL may leave its counters at zero.
-		if counts && written.Rows-written.Inserted <= explained {
+		written := end.Plus(-1, *c.start) // end minus start
+		// A server that only imitates MySQL may leave its counters at zero.
+		countersWork := written.Inserted >= len(d.made.Rows)
+		if countersWork && written.Rows-written.Inserted <= explained {
 			return nil
 		}
 	}
@@ -95,16 +105,20 @@ func checkUncommitted(ctx context.Context, s *Step, made image.Image) error {
 		return fmt.Errorf("%w: %w", rm.ErrLockConflict, journal.RowsMoved(table, "another session may have inserted some of its rows, "+
 			"and a second connection could not tell (%v); try the transaction again, or use REPEATABLE READ", err))
 	}
-	for _, e := range s.Journal.Changes() {
+
+	for _, change := range s.Journal.Changes() {
 		// Other sessions still see rows that this transaction has deleted, and these are not phantoms.
-		if err == nil && len(foreign.Rows) > 0 && e.Before.Table == table.FullName() {
-			foreign, err = without(table, foreign, e.Before)
+		if len(foreign.Rows) > 0 && change.Before.Table == table.FullName() {
+			foreign, err = without(table, foreign, change.Before)
+			if err != nil {
+				return err
+			}
 		}
 	}
-	if err == nil && len(foreign.Rows) > 0 {
+	if len(foreign.Rows) > 0 {
 		return journal.RowsMoved(table, "another session has inserted %d of its rows", len(foreign.Rows))
 	}
-	return err
+	return nil
 }
 
 // committedRows looks up primary keys on a side connection, outside the transaction, and returns the key columns of the
@@ -115,9 +129,11 @@ func committedRows(ctx context.Context, s *Step, keys [][]any) (found image.Imag
 	err = s.Session.Source.Side.Try(ctx, func(side dialect.Session) error {
 		ctx, cancel := context.WithTimeout(ctx, session.SideWait)
 		defer cancel()
+		reader := rowread.Reader{Dialect: d, Session: side}
 		for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
 			where, args := d.WhereKeys("", table, chunk)
-			part, err := rowread.Reader{Dialect: d, Session: side}.Select(ctx, table, rowread.KeyColumns(table), table.Quoted(d.ID())+" WHERE "+where+d.NoLimit(), args)
+			from := table.Quoted(d.ID()) + " WHERE " + where + d.NoLimit()
+			part, err := reader.Select(ctx, table, rowread.KeyColumns(table), from, args)
 			if err != nil {
 				return err
 			}
@@ -141,8 +157,11 @@ func (s *Step) phantomLevel(ctx context.Context) (string, error) {
 // message: a description of the statement, and a workaround.
 func (s *Step) refusePhantoms(ctx context.Context, what, remedy string) error {
 	level, err := s.phantomLevel(ctx)
-	if err != nil || level == "" {
+	if err != nil {
 		return err
+	}
+	if level == "" {
+		return nil
 	}
 	return sqlparse.Refuse(what+" under "+level, remedy)
 }

@@ -11,15 +11,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// tally holds the row counts of an upsert: the sizes of its before and after images, and the numbers of rows that it
-// updated (changed) and inserted (made).
-type tally struct{ before, after, changed, made int }
+// upsertCounts holds the row counts of an upsert.
+type tally struct {
+	// before and after are the sizes of the two images.
+	before, after int
+	changed, made int
+}
 
-// difference classifies the rows of a before image and an after image by how they changed.
+// imageDiff classifies the rows of a before image and an after image by how they changed.
 type difference struct {
-	// gone holds the deleted rows, made the inserted rows, and same the unchanged rows. was and is hold the old and the
-	// new values of the updated rows, in the same order.
-	gone, made, was, is, same image.Image
+	gone, made, same image.Image
+	// updatedBefore and updatedAfter hold the old and the new values of the updated rows, in the same order.
+	was, is image.Image
 }
 
 // compare matches the rows of two images by primary key, and returns their difference.
@@ -57,39 +60,53 @@ func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Im
 	if err != nil {
 		return n, err
 	}
+
 	n = tally{before: len(before.Rows), after: len(after.Rows), made: len(d.made.Rows)}
 	switch st.Conflict {
 	case sqlparse.Skip:
 		return n, s.recorder.Record(table, none, d.made)
 	case sqlparse.Replace:
-		err = sortReplaced(ctx, s, table, before, &d)
+		if err := sortReplaced(ctx, s, table, before, &d); err != nil {
+			return n, err
+		}
 	default:
-		// A row that seems to be gone now has its key in a different spelling, such as 'A' for 'a'. An UPDATE would not
-		// restore the old spelling, so the row is recorded as deleted and inserted. For the tally it is one updated
+		// A row that seems to be deleted now has its key in a different spelling, such as 'A' for 'a'. An UPDATE would
+		// not restore the old spelling, so the row is recorded as deleted and inserted. In the counts it is one updated
 		// row.
-		n.changed = len(d.is.Rows) + len(d.gone.Rows)
-		n.made = n.made - len(d.gone.Rows)
-		if len(d.gone.Rows) > 0 && len(table.References) > 0 && s.caps.ReturnsImages {
-			err = fmt.Errorf("%w: table %s: an INSERT that updates wrote the key of a row another way, and other rows may refer to it",
+		respelled := len(d.gone.Rows)
+		n.changed = len(d.is.Rows) + respelled
+		n.made -= respelled
+		if respelled > 0 && len(table.References) > 0 && s.caps.ReturnsImages {
+			return n, fmt.Errorf("%w: table %s: an INSERT that updates wrote the key of a row another way, and other rows may refer to it",
 				plan.ErrPrimaryKeyChanged, table.Name)
 		}
-		if !slices.ContainsFunc(st.SetTo, func(v sqlparse.Value) bool { return v.Kind != sqlparse.ValueSame }) {
+		assignsNewValue := slices.ContainsFunc(st.SetTo, func(v sqlparse.Value) bool { return v.Kind != sqlparse.ValueSame })
+		if !assignsNewValue {
 			assigned = none // ON DUPLICATE KEY UPDATE id = id is an idiom for skipping conflicting rows.
 		}
 	}
-	if err == nil {
-		d.same, _, err = image.Split(table, d.same, assigned)
+	d.same, _, err = image.Split(table, d.same, assigned)
+	if err != nil {
+		return n, err
 	}
-	changes := [][2]image.Image{{d.same, d.same}, {d.gone, none}, {d.was, d.is}, {none, d.made}}
+
+	type change struct{ oldRows, newRows image.Image }
+	unchanged := change{d.same, d.same}
+	deletes := change{d.gone, none}
+	updates := change{d.was, d.is}
+	inserts := change{none, d.made}
+	changes := [...]change{unchanged, deletes, updates, inserts}
 	if cascadesToItself(table) {
 		// Record the inserts before the updates. A rollback runs in reverse order, and must not delete a new row while
 		// an updated row still refers to it.
-		slices.Reverse(changes[2:])
+		changes = [...]change{unchanged, deletes, inserts, updates}
 	}
-	for i := 0; i < len(changes) && err == nil; i++ {
-		err = s.recorder.Record(table, changes[i][0], changes[i][1])
+	for _, c := range changes {
+		if err := s.recorder.Record(table, c.oldRows, c.newRows); err != nil {
+			return n, err
+		}
 	}
-	return n, err
+	return n, nil
 }
 
 // withMissed returns after plus the conflicting rows that it lacks, read by primary key. The searches miss these rows
@@ -100,11 +117,14 @@ func withMissed(ctx context.Context, s *Step, table *schema.Table, before, after
 		return after, err
 	}
 	found, err := readAfter(ctx, s, table, missed)
-	if err == nil && len(found.Rows) != len(missed.Rows) {
-		err = fmt.Errorf("%w: table %s: an INSERT that updates gave a row another key", plan.ErrPrimaryKeyChanged, table.Name)
+	if err != nil {
+		return after, err
+	}
+	if len(found.Rows) != len(missed.Rows) {
+		return after, fmt.Errorf("%w: table %s: an INSERT that updates gave a row another key", plan.ErrPrimaryKeyChanged, table.Name)
 	}
 	after.Rows = slices.Concat(after.Rows, found.Rows)
-	return after, err
+	return after, nil
 }
 
 // sortReplaced decides how to record the rows that a REPLACE has overwritten under the same primary key, and adjusts d.
@@ -113,9 +133,11 @@ func withMissed(ctx context.Context, s *Step, table *schema.Table, before, after
 func sortReplaced(ctx context.Context, s *Step, table *schema.Table, before image.Image, d *difference) error {
 	swaps := maySwap(table, d.was, d.is)
 	if s.caps.ReplaceKeepsReferences && (swaps || len(d.gone.Rows) > 0) {
-		if keys, err := s.references().Referenced(ctx, table, before, table.References); err != nil {
+		keys, err := s.references().Referenced(ctx, table, before, table.References)
+		if err != nil {
 			return err
-		} else if len(keys) > 0 {
+		}
+		if len(keys) > 0 {
 			return sqlparse.Refuse("a REPLACE that takes a unique value from another row of table "+table.Name+", while rows refer to these",
 				"use UPDATE, or INSERT … ON DUPLICATE KEY UPDATE")
 		}
@@ -151,10 +173,11 @@ func inheritsReferences(ctx context.Context, s *Step, table *schema.Table, d dif
 func maySwap(table *schema.Table, was, is image.Image) bool {
 	moved := 0
 	for i, row := range was.Rows {
-		if slices.ContainsFunc(row, func(f image.Field) bool {
-			now, _ := is.Rows[i].Field(f.Name)
-			return table.IsUnique(f.Name) && now.Value != nil && !image.Equal(f.Value, now.Value)
-		}) {
+		isNewUniqueValue := func(oldField image.Field) bool {
+			newField, _ := is.Rows[i].Field(oldField.Name)
+			return table.IsUnique(oldField.Name) && newField.Value != nil && !image.Equal(oldField.Value, newField.Value)
+		}
+		if slices.ContainsFunc(row, isNewUniqueValue) {
 			moved++
 		}
 	}
@@ -163,8 +186,9 @@ func maySwap(table *schema.Table, was, is image.Image) bool {
 
 // cascadesToItself reports whether the table has a foreign key to its own primary key with an ON DELETE action.
 func cascadesToItself(table *schema.Table) bool {
-	return slices.ContainsFunc(table.References, func(k schema.Reference) bool {
-		return k.OnDelete != schema.NoAction && k.Table == table.Name && (k.Schema == "" || k.Schema == table.Schema) &&
-			!slices.ContainsFunc(k.To, func(column string) bool { return !table.IsKey(column) })
+	isOutsideKey := func(column string) bool { return !table.IsKey(column) }
+	return slices.ContainsFunc(table.References, func(key schema.Reference) bool {
+		fromSameTable := key.Table == table.Name && (key.Schema == "" || key.Schema == table.Schema)
+		return fromSameTable && key.OnDelete != schema.NoAction && !slices.ContainsFunc(key.To, isOutsideKey)
 	})
 }

@@ -1,7 +1,6 @@
 package fencepgx
 
 import (
-	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -51,15 +50,16 @@ func (c *conn) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx
 		return nil, err
 	}
 	c.tx = tx
-	return boundTx(func(end func(pgx.Tx, context.Context) error) error {
+	return boundTx(func(commitOrRollback func(pgx.Tx, context.Context) error) error {
 		c.tx = nil
-		return end(tx, ctx)
+		return commitOrRollback(tx, ctx)
 	}), nil
 }
 
 // boundTx is a driver.Tx that commits or rolls back with the context that was passed to BeginTx, as database/sql
-// specifies.
-type boundTx func(end func(pgx.Tx, context.Context) error) error
+// specifies. It is a function that applies its argument, pgx.Tx.Commit or pgx.Tx.Rollback, to the transaction and that
+// context.
+type boundTx func(commitOrRollback func(pgx.Tx, context.Context) error) error
 
 func (t boundTx) Commit() error   { return t(pgx.Tx.Commit) }
 func (t boundTx) Rollback() error { return t(pgx.Tx.Rollback) }
@@ -112,7 +112,10 @@ func (r rows) Close() error {
 
 func (r rows) Next(dest []driver.Value) error {
 	if !r.inner.Next() {
-		return cmp.Or(r.inner.Err(), io.EOF)
+		if err := r.inner.Err(); err != nil {
+			return err
+		}
+		return io.EOF
 	}
 	row, err := r.inner.Values()
 	for i, value := range row {

@@ -37,8 +37,9 @@ func OpenDB(pool Pool) *sql.DB { return sql.OpenDB(connector{pool}) }
 func Do(tx *sql.Tx, fn func(pgx.Tx) error) (err error) {
 	// Run fn inside tx.Exec, so that it holds the transaction's lock in database/sql. That lock prevents a concurrent
 	// rollback when the context ends.
-	if _, failed := tx.Exec("", callback(func(tx pgx.Tx) { err = fn(tx) })); failed != nil {
-		return fmt.Errorf("fencepgx needs an open transaction of a fence on fencepgx.OpenDB: %w", failed)
+	runFn := callback(func(tx pgx.Tx) { err = fn(tx) })
+	if _, execErr := tx.Exec("", runFn); execErr != nil {
+		return fmt.Errorf("fencepgx needs an open transaction of a fence on fencepgx.OpenDB: %w", execErr)
 	}
 	return err
 }

@@ -72,14 +72,17 @@ func (a Action[T]) run(ctx context.Context, p phase, s *Script, arg T) error {
 // checkKeys returns an error if arg would produce different keys after a round trip through JSON. The cancel would then
 // look for the record in the wrong place, conclude that the try never ran, and undo nothing.
 func (a Action[T]) checkKeys(arg T) error {
-	var stored T
 	text, err := json.Marshal(arg)
-	if err == nil {
-		err = exactjson.Unmarshal(text, &stored)
+	if err != nil {
+		return err
 	}
-	if err == nil && !slices.Equal(a.Keys(arg), a.Keys(stored)) {
-		err = fmt.Errorf("the keys %q would be %q in phase two: derive them only from fields that survive encoding/json",
+	var stored T
+	if err := exactjson.Unmarshal(text, &stored); err != nil {
+		return err
+	}
+	if !slices.Equal(a.Keys(arg), a.Keys(stored)) {
+		return fmt.Errorf("the keys %q would be %q in phase two: derive them only from fields that survive encoding/json",
 			a.Keys(arg), a.Keys(stored))
 	}
-	return err
+	return nil
 }

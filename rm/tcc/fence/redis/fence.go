@@ -88,10 +88,13 @@ func New(client redis.Cmdable, cfg Config) (*Fence, error) {
 // back.
 func (f *Fence) Try(ctx context.Context, b rm.Branch, s *Script, keys []string, args ...any) error {
 	found, err := f.advance(ctx, f.recordKey(b, keys), absent, tried, s, keys, args)
-	if err == nil && found != absent {
-		err = fmt.Errorf("%w: %s", fence.ErrSuspended, found)
+	if err != nil {
+		return describe("try", b, err)
 	}
-	return describe("try", b, err)
+	if found != absent {
+		return describe("try", b, fmt.Errorf("%w: %s", fence.ErrSuspended, found))
+	}
+	return nil
 }
 
 // Confirm runs s and records the branch as committed. It does nothing if the branch is already confirmed. It returns
@@ -131,7 +134,9 @@ func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script,
 	if to == tried {
 		ttl = 0 // the record of an unfinished branch never expires
 	}
-	reply, err := s.fenced.Run(ctx, f.client, append([]string{record}, keys...), append([]any{from, to, ttl}, args...)...).StringSlice()
+	scriptKeys := append([]string{record}, keys...)
+	scriptArgs := append([]any{from, to, ttl}, args...)
+	reply, err := s.fenced.Run(ctx, f.client, scriptKeys, scriptArgs...).StringSlice()
 	if redis.HasErrorPrefix(err, "CROSSSLOT") {
 		err = fmt.Errorf("%w; give the keys %q one hash tag, as in stock:{42}", err, keys)
 	}

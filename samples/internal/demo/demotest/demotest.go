@@ -40,9 +40,13 @@ carl orders 3 lamps: status 422, {Sold:2 InStock:98 Money:980}
 ann orders 500 lamps: status 422, {Sold:2 InStock:98 Money:980}
 `, out.String())
 	})
-	for name, test := range map[string]func(*testing.T, shop){
-		"concurrent orders": concurrentOrders, "locked row": lockedRow, "refusals": refusals, "last step": lastStepFails,
-	} {
+	tests := map[string]func(*testing.T, shop){
+		"concurrent orders": concurrentOrders,
+		"locked row":        lockedRow,
+		"refusals":          refusals,
+		"last step":         lastStepFails,
+	}
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
 			env := Open(t, "mysql", testenv.MariaDB)
 			url, stop, err := start(t.Context(), env)

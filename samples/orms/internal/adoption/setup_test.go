@@ -36,7 +36,8 @@ func newDatabase(t *testing.T, server string) (cfg datasource.Config) {
 	case ormtest.MariaDB:
 		dsn, err := mysql.ParseDSN(testenv.MariaDB(t))
 		require.NoError(t, err)
-		dsn.ParseTime, dsn.MultiStatements = true, true // goose needs the first, golang-migrate the second
+		dsn.ParseTime = true       // goose needs this
+		dsn.MultiStatements = true // golang-migrate needs this
 		cfg = datasource.Config{Driver: "mysql", Dialect: datasource.MySQL, DSN: dsn.FormatDSN()}
 	}
 	plain, err := sql.Open(cfg.Driver, cfg.DSN)

@@ -45,12 +45,17 @@ func Sequences(errBusiness error) []Sequence {
 	}
 }
 
+// amountByPhase is the amount that a try, a confirm and a cancel add; see Sequence.Calls.
+var amountByPhase = map[rune]int{'t': 1, 'c': 10, 'x': 100}
+
 // Play makes the calls and checks their errors.
 func (s Sequence) Play(t *testing.T, call func(phase rune, amount int, fails bool) error) {
 	t.Helper()
 	for i, letter := range s.Calls {
 		phase := unicode.ToLower(letter)
-		err := call(phase, map[rune]int{'t': 1, 'c': 10, 'x': 100}[phase], phase != letter)
+		amount := amountByPhase[phase]
+		fails := unicode.IsUpper(letter)
+		err := call(phase, amount, fails)
 		assert.ErrorIs(t, err, s.Errors[i], "%s, call %d", s.Calls, i)
 	}
 }
