@@ -2,7 +2,19 @@
 // running work, and to check that the work that commits is the work that the application has seen succeed. Data
 // sources, actions and RPC filters report their work here, and package tm awaits it.
 //
-// Start with [Scope], and see tm/DESIGN.md for the mechanism. The package uses these terms:
+// # Where to start
+//
+// Start with [Scope] in scope.go, which also states the locking rules. A Scope combines two parts under one mutex:
+//   - The ledger (package ledger) records branches and calls, and computes receipts. It is pure, and its transcripts
+//     show each rule with an example. receipt.go and call.go have the methods that lead to it.
+//   - The tracker (tracker.go) counts the running tasks and operations, and wakes the goroutines that wait for them.
+//     task.go, op.go and seal.go have the methods that lead to it.
+//
+// Then read [Scope.End] in end.go, which consults both parts when the scope's code has returned. timeout.go limits a
+// handler's work by its caller's deadline. See tm/DESIGN.md for the whole mechanism.
+//
+// # Terms
+//
 //   - The initiator is the code that began the transaction. A handler is code that serves a call within the
 //     transaction.
 //   - A scope is one execution of the initiator's function or of a handler.

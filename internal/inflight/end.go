@@ -26,8 +26,8 @@ type finding struct {
 	cause string
 	// remedy is the error with which the scope fails. It is nil if the finding is only reported.
 	remedy error
-	// call is the name of the affected call, if any.
-	call string
+	// callName is the name of the affected call, if any.
+	callName string
 }
 
 // End must be called when the scope's function or handler has returned. It waits for the scope's tasks, reports any
@@ -37,17 +37,18 @@ func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 	if s == nil {
 		return ext.Receipt{}, nil
 	}
+	// The mutex is held from the end of the wait until the findings are collected, so that the receipt and the findings
+	// describe the same moment.
 	s.mu.Lock()
-	err := s.wait(ctx)
-	s.ended = true
-	receipt := s.receipt(s.marked)
+	err := s.tracker.awaitTasksOrFailure(ctx)
+	receipt := s.ledger.Seal()
 	findings := s.findings()
 	s.mu.Unlock()
 	if err != nil {
 		return receipt, err
 	}
 	for _, f := range findings {
-		hazard.Report(ctx, ext.Hazard{Kind: f.kind, XID: s.call.XID, Cause: f.cause, BusinessKey: s.businessKey, Call: f.call})
+		hazard.Report(ctx, ext.Hazard{Kind: f.kind, XID: s.config.XID, Cause: f.cause, BusinessKey: s.businessKey, Call: f.callName})
 		if f.remedy != nil {
 			return receipt, fmt.Errorf("%s: %w", f.cause, f.remedy)
 		}
@@ -57,41 +58,63 @@ func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 
 // findings checks for a running write, a running call and a stored reply, and returns at most one finding for each. The
 // caller holds s.mu.
-func (s *Scope) findings() (all []finding) {
-	const stillRunning = " was still running when the function or handler returned"
-	if op := s.running(write); op != nil {
-		f := finding{kind: ext.HazardLateWrite, cause: op.what + stillRunning}
-		if s.call.Checked {
-			f.remedy = errRunningWrite
-		}
-		all = append(all, f)
+func (s *Scope) findings() []finding {
+	var findings []finding
+	if f, found := s.checkRunningWrite(); found {
+		findings = append(findings, f)
 	}
-	if op := s.running(call); op != nil {
-		cause := "the call " + op.what + stillRunning
-		if s.safeguards.Has(preset.FinishedCalls) {
-			all = append(all, finding{ext.HazardRefused, cause, errRunningCall, op.what})
-		} else if s.call.Checked {
-			all = append(all, finding{kind: ext.HazardRunningCall, cause: cause, call: op.what})
-		}
+	if f, found := s.checkRunningCall(); found {
+		findings = append(findings, f)
 	}
-	if c := s.storedReply(); c != nil {
-		cause := "in a retry, the call " + c.request.name + " has succeeded without doing any work, so its reply may be a stored one of the attempt that was rolled back"
-		if s.safeguards.Has(preset.FreshReplies) {
-			all = append(all, finding{ext.HazardRefused, cause, ErrStoredReply, c.request.name})
-		} else {
-			all = append(all, finding{kind: ext.HazardStoredReply, cause: cause, call: c.request.name})
-		}
+	if f, found := s.checkStoredReply(); found {
+		findings = append(findings, f)
 	}
-	return all
+	return findings
 }
 
-// running returns an operation of the given kind that belongs to this scope and has neither ended nor been aborted, or
-// nil. The caller holds s.mu.
-func (s *Scope) running(kind opKind) *Op {
-	for op := range s.ops {
-		if op.owner == s && op.kind == kind && !op.aborted() {
-			return op
-		}
+const stillRunning = " was still running when the function or handler returned"
+
+// checkRunningWrite looks for a write that is still running. Such a write fails the scope if the transaction is
+// checked. The caller holds s.mu.
+func (s *Scope) checkRunningWrite() (f finding, found bool) {
+	op := s.tracker.ownRunningOp(writeOp)
+	if op == nil {
+		return finding{}, false
 	}
-	return nil
+	f = finding{kind: ext.HazardLateWrite, cause: op.description + stillRunning}
+	if s.config.Checked {
+		f.remedy = errRunningWrite
+	}
+	return f, true
+}
+
+// checkRunningCall looks for a call that is still running. Such a call fails the scope under the safeguard
+// FinishedCalls. Without the safeguard, it is reported only if the transaction is checked. The caller holds s.mu.
+func (s *Scope) checkRunningCall() (f finding, found bool) {
+	op := s.tracker.ownRunningOp(callOp)
+	if op == nil {
+		return finding{}, false
+	}
+	cause := "the call " + op.description + stillRunning
+	if s.Has(preset.FinishedCalls) {
+		return finding{kind: ext.HazardRefused, cause: cause, remedy: errRunningCall, callName: op.description}, true
+	}
+	if !s.config.Checked {
+		return finding{}, false
+	}
+	return finding{kind: ext.HazardRunningCall, cause: cause, callName: op.description}, true
+}
+
+// checkStoredReply looks for a call that seems to have received a cached reply from an earlier attempt. Such a call
+// fails the scope under the safeguard FreshReplies. The caller holds s.mu.
+func (s *Scope) checkStoredReply() (f finding, found bool) {
+	name, found := s.ledger.StoredReply()
+	if !found {
+		return finding{}, false
+	}
+	cause := "in a retry, the call " + name + " has succeeded without doing any work, so its reply may be a stored one of the attempt that was rolled back"
+	if s.Has(preset.FreshReplies) {
+		return finding{kind: ext.HazardRefused, cause: cause, remedy: ErrStoredReply, callName: name}, true
+	}
+	return finding{kind: ext.HazardStoredReply, cause: cause, callName: name}, true
 }

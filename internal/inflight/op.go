@@ -3,9 +3,7 @@ package inflight
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
-	"time"
 
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -23,9 +21,9 @@ type Op struct {
 	// owner is the scope that started the operation, and whose End checks whether it is still running. It is nil for
 	// code that knows only the XID.
 	owner *Scope
-	// what describes the operation in errors and reports.
-	what string
-	kind opKind
+	// description names the operation in errors and reports.
+	description string
+	kind        opKind
 	// ctxErr holds the function that was passed to AbortsWith.
 	ctxErr atomic.Value
 }
@@ -34,19 +32,19 @@ type Op struct {
 type opKind uint8
 
 const (
-	write opKind = iota
-	call
+	writeOp opKind = iota
+	callOp
 )
 
 // StartCall registers a unary call to another service in the transaction of ctx. Unlike a write, a call is never
 // refused, because it may only read. It counts as aborted once ctx has ended.
 func StartCall(ctx context.Context, what string) *Op {
-	op := &Op{initiator: find(xid.FromContext(ctx)), owner: ScopeOf(ctx), what: what, kind: call}
+	op := &Op{initiator: findInitiator(xid.FromContext(ctx)), owner: ScopeOf(ctx), description: what, kind: callOp}
 	op.AbortsWith(ctx.Err)
-	if op.initiator != nil && !op.initiator.admit(op) {
+	if op.initiator != nil && !op.initiator.admitOp(op) {
 		return nil
 	}
-	op.enterOwner()
+	op.addToHandler()
 	return op
 }
 
@@ -59,51 +57,51 @@ func StartWrite(xid, what string) (*Op, error) { return (*Scope)(nil).StartWrite
 // Call StartWrite before the branch is registered. Call Done on the result when the change has become part of the
 // transaction or has failed. The only possible error is ErrSealed.
 func (s *Scope) StartWrite(xid, what string) (*Op, error) {
-	initiator := find(xid)
+	initiator := findInitiator(xid)
 	if initiator == nil && s == nil {
 		return nil, nil
 	}
-	op := &Op{initiator: initiator, owner: s, what: what, kind: write}
-	if initiator != nil && !initiator.admit(op) {
-		if s != nil && !s.failed() { // if the scope has failed, the write would be rolled back anyway
+	op := &Op{initiator: initiator, owner: s, description: what, kind: writeOp}
+	if initiator != nil && !initiator.admitOp(op) {
+		// If the scope has failed, the write would be rolled back anyway, so its refusal is no hazard.
+		if s != nil && !s.hasFailed() {
 			cause := what + " was refused, because the commit had been requested"
 			hazard.Report(context.Background(), ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: cause, BusinessKey: initiator.businessKey})
 		}
 		return nil, ErrSealed
 	}
-	op.enterOwner()
+	op.addToHandler()
 	return op, nil
 }
 
-// enterOwner adds op to the scope of its handler, if it has one.
-func (op *Op) enterOwner() {
-	if s := op.owner; s != nil && s != op.initiator {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.add(op)
-	}
-}
-
-// admit adds op to s, the initiator's scope. It returns false if s is sealed, or if op is a call and s ignores calls.
-func (s *Scope) admit(op *Op) bool {
+// admitOp adds op to s, the initiator's scope. It returns false if s is sealed, or if op is a call and s ignores calls.
+func (s *Scope) admitOp(op *Op) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.gate == sealed || s.ignoresCalls && op.kind == call {
+	if !s.tracker.admits(op.kind) {
 		return false
 	}
-	s.add(op)
+	s.tracker.addOp(op, op.owner == s)
 	return true
 }
 
-// add records op as running. The caller holds s.mu.
-func (s *Scope) add(op *Op) {
-	if s.ops == nil {
-		s.ops = make(map[*Op]bool)
+// handler returns the scope of the handler that started op, or nil if no handler did.
+func (op *Op) handler() *Scope {
+	if op.owner == op.initiator {
+		return nil
 	}
-	s.ops[op] = s.gate == draining
-	if op.owner == s && op.kind == write {
-		s.writes++
+	return op.owner
+}
+
+// addToHandler adds op to the scope of its handler, if it has one. A handler's scope never refuses an operation.
+func (op *Op) addToHandler() {
+	s := op.handler()
+	if s == nil {
+		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.tracker.addOp(op, true)
 }
 
 // AbortsWith declares that the operation is rolled back in the background when a context ends, as database/sql does
@@ -117,6 +115,7 @@ func (op *Op) AbortsWith(ctxErr func() error) {
 	}
 }
 
+// aborted reports whether the context that was declared with AbortsWith has ended.
 func (op *Op) aborted() bool {
 	ctxErr, _ := op.ctxErr.Load().(func() error)
 	return ctxErr != nil && ctxErr() != nil
@@ -128,34 +127,16 @@ func (op *Op) Done(err error) {
 	if op == nil {
 		return
 	}
-	if op.owner != nil && op.owner != op.initiator {
-		op.owner.remove(op, err)
-	}
-	if op.initiator != nil {
-		op.initiator.remove(op, err)
-	}
+	op.handler().endOp(op, err)
+	op.initiator.endOp(op, err)
 }
 
-// remove records that op has ended. If op was awaited, remove also stores its error for Seal, or starts the quiet
-// period.
-func (s *Scope) remove(op *Op, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	awaited := s.ops[op]
-	delete(s.ops, op)
-	s.wake()
-	if !awaited {
+// endOp records that op has ended. s may be nil.
+func (s *Scope) endOp(op *Op, err error) {
+	if s == nil {
 		return
 	}
-	first := &s.failures.Call
-	if op.kind == write {
-		first = &s.failures.Write
-	}
-	if err != nil && *first == nil {
-		*first = fmt.Errorf("%s was still running at the commit, and failed: %w", op.what, err)
-	}
-	if err == nil && (op.kind == write || s.quietAt.IsZero()) {
-		// calls do not extend the period: they may be polls that go on for the whole transaction
-		s.quietAt = time.Now().Add(QuietPeriod)
-	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.tracker.endOp(op, err)
 }

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/inflight/ledger"
 	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -21,84 +21,53 @@ import (
 //
 // [Open] creates the initiator's scope, and [Enter] creates a handler's. Code that has joined another process's
 // transaction by the XID alone has a nil *Scope, which collects nothing.
+//
+// A Scope is safe for concurrent use. Its locking rules are:
+//   - One mutex guards both the ledger and the tracker, because some decisions need both. For example, End sees that
+//     the last task has returned and seals the ledger in one step, so that no task can start in between.
+//   - The mutex is released while the tracker waits, and is not held while a hazard is logged or a checkpoint is sent.
+//   - No goroutine holds the mutexes of two scopes. An operation that belongs to two scopes visits them in turn.
 type Scope struct {
-	// call is the incoming call that the scope serves. For the initiator, its path is empty.
-	call ext.Call
-	// id is the random id by which marks and receipts name the scope. It is 0 in a handler whose caller does not
-	// support receipts.
-	id uint64
-	// run is a random path or trail that is unique to this run of a handler and its calls. It is empty if the handler's
-	// caller compares receipts, or if the call chain is too deep.
-	run string
-	// forwarded is the path that the handler received, if its caller may send the same path to other services. See
-	// EnterForwarded.
-	forwarded string
+	// The fields of this group do not change after the scope has been created, and are read without the mutex.
+
+	// config holds the scope's id and the incoming call that it serves. The ledger points to it.
+	config ledger.Config
+	// runPath is a random path or trail that is unique to this run of a handler and its calls. It is empty if the
+	// handler's caller compares receipts, or if the call chain is too deep.
+	runPath string
+	// businessKey is known only to the initiator.
+	businessKey string
 	// safeguards holds the optional checks that apply. The initiator uses its client's, and a handler uses its
 	// process's.
 	safeguards preset.Safeguard
-	// businessKey and earlier are known only to the initiator.
-	businessKey string
-	earlier     Attempts
+
 	// unawaited is set by MarkUnawaited.
 	unawaited atomic.Bool
 
-	mu sync.Mutex
-	// changed, if not nil, is closed by wake.
-	changed chan struct{}
-	// err is the first failure.
-	err error
-	// ended is set by End: the function or handler has returned.
-	ended bool
+	// mu guards the fields below.
+	mu      sync.Mutex
+	ledger  ledger.Ledger
+	tracker tracker
+	// unreportedCalls holds the calls without a receipt that are reported only after a rollback. See ReportUnverified.
+	unreportedCalls []*hazard.UnverifiedCall
+}
 
-	// State of the receipt (call.go, provisional.go).
-
-	// marked is set once a request key carries the scope's mark. A branch may then exist even if branches is 0.
-	marked bool
-	// branches counts the confirmed registrations.
-	branches uint64
-	// unmarked counts the branches that were stored without their mark; see Unmarked.
-	unmarked uint64
-	calls    []*Call
-	// excused holds the paths that the provisional receipt declared as unverified. It is nil if there is no provisional
-	// receipt.
-	excused []string
-	// later is the path segment that Provisional adds for subsequent calls.
-	later string
-	// unreported holds the calls without a receipt that are reported only after a rollback (unverified.go).
-	unreported []*hazard.UnverifiedCall
-
-	// State for branches without marks (period.go).
-
-	// handedOn is set if a service may have received the transaction other than through a tracked call.
-	handedOn bool
-	// checkpoints counts the checkpoints that were sent. period is the number of the last checkpoint that is known to
-	// be stored.
-	checkpoints, period int
-	// checkpointDue is set if the next call should begin a new period.
-	checkpointDue bool
-
-	// Tasks (task.go).
-
-	// tasks counts the running tasks.
-	tasks int
-	// started holds all tasks, including the finished ones.
-	started []*task
-	// deciding is the sum of task.deciding over all tasks. While it is not 0, cancelling the tasks in stopped is
-	// postponed.
-	deciding int
-	stopped  []*task
-
-	// Operations (op.go), and the initiator's wait for them (seal.go).
-
-	// ops holds the running operations. The value is true for an awaited operation, whose failure Seal reports.
-	ops map[*Op]bool
-	// writes counts all writes that the scope has started.
-	writes       uint64
-	gate         gate
-	ignoresCalls bool
-	failures     Failures
-	// quietAt is the end of the quiet period; see QuietPeriod.
-	quietAt time.Time
+// newScope returns a scope without an id that serves call.
+func newScope(call ext.Call, safeguards preset.Safeguard) *Scope {
+	s := &Scope{safeguards: safeguards}
+	s.config = ledger.Config{
+		Call:                      call,
+		IgnoreLateReplies:         safeguards.Has(preset.FinishedCalls),
+		CheckpointAfterUnverified: safeguards.Has(preset.SuccessfulCalls),
+	}
+	s.ledger = ledger.New(&s.config)
+	s.tracker = tracker{
+		mu: &s.mu,
+		// Without the safeguard FinishedCalls, tm's RollbackOnFailedCall also applies to a call that the function has
+		// cancelled.
+		awaitsAbortedCalls: !safeguards.Has(preset.FinishedCalls),
+	}
+	return s
 }
 
 // initiators maps an XID to its initiator's *Scope. It is process-wide because work can join by the XID alone: through
@@ -111,28 +80,35 @@ func Open(xid string) *Scope { return OpenWith(xid, Settings{}) }
 
 // Settings describe a transaction that this process has begun.
 type Settings struct {
+	// Checked makes hazards such as orphans prevent the commit.
 	Checked bool
 	// IgnoreCalls makes End and Seal consider only writes, not calls.
 	IgnoreCalls bool
-	Safeguards  preset.Safeguard
+	// Safeguards are the optional checks of the initiator's client.
+	Safeguards preset.Safeguard
+	// BusinessKey is included in the reports of hazards.
 	BusinessKey string
-	Earlier     Attempts
+	// Earlier is the record of the earlier attempts, if the transaction is a retry.
+	Earlier Attempts
 }
 
 // OpenWith is like [Open], but applies the given settings.
 func OpenWith(xid string, with Settings) *Scope {
-	s := &Scope{
-		call: ext.Call{XID: xid, Checked: with.Checked, Retry: with.Earlier.LastXID != ""}, id: newID(),
-		safeguards: with.Safeguards, businessKey: with.BusinessKey, earlier: with.Earlier, ignoresCalls: with.IgnoreCalls,
-	}
+	call := ext.Call{XID: xid, Checked: with.Checked, Retry: with.Earlier.LastXID != ""}
+	s := newScope(call, with.Safeguards)
+	s.config.ID = newID()
+	s.config.EarlierWork = with.Earlier.requestsWithWork
+	s.businessKey = with.BusinessKey
+	s.tracker.ignoresCalls = with.IgnoreCalls
 	initiators.Store(xid, s)
 	return s
 }
 
 // Close removes the initiator's scope from the process-wide lookup by XID.
-func (s *Scope) Close() { initiators.CompareAndDelete(s.call.XID, s) }
+func (s *Scope) Close() { initiators.CompareAndDelete(s.config.XID, s) }
 
-func find(xid string) *Scope {
+// findInitiator returns the initiator's scope of transaction xid, or nil if this process has none.
+func findInitiator(xid string) *Scope {
 	v, _ := initiators.Load(xid)
 	s, _ := v.(*Scope)
 	return s
@@ -141,17 +117,18 @@ func find(xid string) *Scope {
 // ContextKey is the key of a handler's scope. It is a string for the same reason as xid.ContextKey.
 const ContextKey = "github.com/qiao-tx/qiao/internal/inflight"
 
+// newID returns a random scope id, which is never 0.
 func newID() uint64 { return max(rand.Uint64(), 1) }
 
 // Enter creates the scope for a handler of call, and returns it with a context that carries it. The caller must End the
 // scope.
 func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
-	s := &Scope{call: call, safeguards: preset.OfProcess()}
+	s := newScope(call, preset.OfProcess())
 	if call.Path != "" {
-		s.id = newID()
+		s.config.ID = newID()
 	} else {
-		s.run = newRun(call.Trail)
-		s.call.Trail = cmp.Or(s.run, call.Trail)
+		s.runPath = newRunPath(call.Trail)
+		s.config.Trail = cmp.Or(s.runPath, call.Trail)
 	}
 	return s.Bind(ctx), s
 }
@@ -162,28 +139,35 @@ func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 func EnterForwarded(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	ctx, s := Enter(ctx, call)
 	if call.Path != "" {
-		s.forwarded = call.Path
-		s.run = newRun(call.Path)
-		s.call.Path = cmp.Or(s.run, call.Path)
+		s.config.ForwardedPath = call.Path
+		s.runPath = newRunPath(call.Path)
+		s.config.Path = cmp.Or(s.runPath, call.Path)
 	}
 	return ctx, s
 }
 
-// newRun appends a random segment to a path or trail. It returns "" if the result would be too long.
-func newRun(below string) string {
-	run := below + "0" + strconv.FormatUint(rand.Uint64()>>24, 36) + "." // no call's number begins with 0
-	if len(run) > ext.MaxPath {
+// newRunPath appends a random segment to a path or trail. It returns "" if the result would be too long.
+func newRunPath(parent string) string {
+	// The segment cannot collide with a call's number, because no number begins with 0.
+	path := parent + "0" + strconv.FormatUint(rand.Uint64()>>24, 36) + "."
+	if len(path) > ext.MaxPath {
 		return ""
 	}
-	return run
+	return path
 }
 
 // Run returns the path or trail that is unique to this run of a handler, or "" if it has none.
-func (s *Scope) Run() string { return s.run }
+func (s *Scope) Run() string { return s.runPath }
 
 // Bind returns a context that carries s. Work that uses the context in the scope's transaction belongs to s.
 func (s *Scope) Bind(ctx context.Context) context.Context {
 	return context.WithValue(ctx, ContextKey, s) //lint:ignore SA1029 the key is the path of this package
+}
+
+// boundScope returns the scope that Bind has put into ctx, or nil.
+func boundScope(ctx context.Context) *Scope {
+	s, _ := ctx.Value(ContextKey).(*Scope)
+	return s
 }
 
 // ScopeOf returns the scope for the transaction of ctx. It prefers a handler's scope that ctx carries, and falls back
@@ -193,19 +177,21 @@ func ScopeOf(ctx context.Context) *Scope {
 	if x == "" {
 		return nil
 	}
-	if s, _ := ctx.Value(ContextKey).(*Scope); s != nil && s.call.XID == x {
+	s := boundScope(ctx)
+	if s != nil && s.config.XID == x {
 		return s
 	}
-	return find(x)
+	return findInitiator(x)
 }
 
 // HandlerXID returns the XID of the transaction that the handler of ctx serves, even if ctx has suspended that
 // transaction. It returns "" outside a handler.
 func HandlerXID(ctx context.Context) string {
-	if s, _ := ctx.Value(ContextKey).(*Scope); s != nil {
-		return s.call.XID
+	s := boundScope(ctx)
+	if s == nil {
+		return ""
 	}
-	return ""
+	return s.config.XID
 }
 
 // MarkUnawaited records that the handler's caller may continue without waiting for the handler to return.
@@ -213,116 +199,43 @@ func (s *Scope) MarkUnawaited() { s.unawaited.Store(true) }
 
 // Unawaited reports whether ctx belongs to a handler in transaction x for which MarkUnawaited was called.
 func Unawaited(ctx context.Context, x string) bool {
-	s, _ := ctx.Value(ContextKey).(*Scope)
-	return s != nil && s.call.XID == x && s.unawaited.Load()
+	s := boundScope(ctx)
+	return s != nil && s.config.XID == x && s.unawaited.Load()
 }
 
 // IsInitiator reports whether s is the scope of the code that began the transaction.
-func (s *Scope) IsInitiator() bool { return s != nil && s.id != 0 && s.call.Path == "" }
+func (s *Scope) IsInitiator() bool { return s != nil && s.config.IsInitiator() }
 
 // Checked reports whether the transaction is checked, which means that hazards such as orphans prevent its commit
 // instead of only being reported.
-func (s *Scope) Checked() bool { return s != nil && s.call.Checked }
+func (s *Scope) Checked() bool { return s != nil && s.config.Checked }
 
 // Has reports whether a safeguard applies to the scope.
 func (s *Scope) Has(safeguard preset.Safeguard) bool { return s != nil && s.safeguards.Has(safeguard) }
 
 // OwesReceipt reports whether s is a handler's scope. A handler's branches may become orphans unless its caller accepts
 // its reply.
-func (s *Scope) OwesReceipt() bool { return s != nil && (s.call.Path != "" || s.call.Trail != "") }
+func (s *Scope) OwesReceipt() bool { return s != nil && s.config.IsHandler() }
 
-// Mark returns the suffix for the request key of a new branch. It names the scope and its path, so that the coordinator
-// can compare the branch with the receipt.
-func (s *Scope) Mark() string {
-	if s == nil {
-		return ""
-	}
-	if s.id == 0 {
-		return ext.TrailMark(s.call.Trail)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ended && s.call.Path != "" {
-		// the reply has been sent, so use an id that no receipt lists; the branch becomes an orphan
-		return ext.Mark{Scope: newID(), Path: s.call.Path}.String()
-	}
-	s.marked = true
-	return ext.Mark{Scope: s.id, Path: s.call.Path}.String()
-}
-
-// Registered counts a branch that the coordinator has confirmed, and whose request key has the scope's mark.
-func (s *Scope) Registered() {
-	if s != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.branches++
-	}
-}
-
-// HasBranches reports whether Registered was called.
-func (s *Scope) HasBranches() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.branches > 0
-}
-
-// Unmarked records that a branch was stored without its mark. That happens during a migration, when a Java coordinator
-// shares Qiao's store. The receipt must not count that branch.
-func (s *Scope) Unmarked() {
-	if s != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.unmarked++
-	}
-}
-
-// Fail makes Wait and End return err, unless the scope has failed before.
+// Fail makes Wait and End return err, unless the scope has failed before. A nil err does not fail the scope.
 func (s *Scope) Fail(err error) {
-	if s != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.fail(err)
+	if s == nil {
+		return
 	}
-}
-
-func (s *Scope) fail(err error) {
-	s.err = cmp.Or(s.err, err)
-	s.wake()
-}
-
-func (s *Scope) failed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.err != nil
+	s.tracker.fail(err)
+}
+
+func (s *Scope) hasFailed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.tracker.failure() != nil
 }
 
 // Idle reports whether the scope has had no write, branch, call or task.
 func (s *Scope) Idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.writes == 0 && s.branches == 0 && s.calls == nil && s.started == nil
-}
-
-// awaitChange blocks until wake is called, ctx ends or timeout fires. timeout may be nil. The caller holds s.mu, which
-// is released during the wait.
-func (s *Scope) awaitChange(ctx context.Context, timeout <-chan time.Time) {
-	if s.changed == nil {
-		s.changed = make(chan struct{})
-	}
-	changed := s.changed
-	s.mu.Unlock()
-	defer s.mu.Lock()
-	select {
-	case <-changed:
-	case <-ctx.Done():
-	case <-timeout:
-	}
-}
-
-// wake wakes all goroutines that are blocked in awaitChange. The caller holds s.mu.
-func (s *Scope) wake() {
-	if s.changed != nil {
-		close(s.changed)
-		s.changed = nil
-	}
+	return !s.tracker.hasWritten() && !s.tracker.hasTasks() && !s.ledger.HasBranches() && !s.ledger.HasCalls()
 }

@@ -11,14 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-const theXID = "tc:8091:42"
+const testXID = "tc:8091:42"
 
-func serve(t *testing.T, path string) (context.Context, *Scope) {
-	return Enter(xid.NewContext(t.Context(), theXID), ext.Call{XID: theXID, Path: path, Checked: true})
+// enterHandler returns the context and scope of a handler that serves the call at path in a checked transaction.
+func enterHandler(t *testing.T, path string) (context.Context, *Scope) {
+	return Enter(xid.NewContext(t.Context(), testXID), ext.Call{XID: testXID, Path: path, Checked: true})
 }
 
 func TestAReceiptHasTheAcceptedWork(t *testing.T) {
-	ctx, s := serve(t, "3.")
+	ctx, s := enterHandler(t, "3.")
 	mark, _ := ext.ParseMark(s.Mark())
 	s.Registered()
 	s.Unmarked()
@@ -26,18 +27,19 @@ func TestAReceiptHasTheAcceptedWork(t *testing.T) {
 	accepted := ext.Work{Scope: 7, Branches: 2}
 	NewCall(ctx).Accept(ext.Receipt{Scopes: []ext.Work{accepted}, Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{"3.1.1."}})
 	NewCall(ctx).Accept(ext.Receipt{Scopes: []ext.Work{accepted}})
-	NewCall(ctx) // its reply is lost
+	NewCall(ctx) // This call never gets a reply.
 	unverified := NewCall(ctx)
 	unverified.Unverified()
 	broken := NewCall(ctx)
 	broken.Accept(ext.Receipt{Scopes: []ext.Work{{Scope: 8, Branches: 1}}})
 	broken.Withdraw()
 
+	// The path "0." signals the unmarked branch.
 	r, err := s.End(ctx)
 	require.NoError(t, err)
 	assert.Equal(t, ext.Receipt{
 		Transaction: 42, Scopes: []ext.Work{{Scope: mark.Scope, Branches: 1}, accepted},
-		Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{nowhere, "3.1.1.", unverified.Path},
+		Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{"0.", "3.1.1.", unverified.Path},
 	}, r)
 
 	late, ok := ext.ParseMark(s.Mark())
@@ -47,13 +49,13 @@ func TestAReceiptHasTheAcceptedWork(t *testing.T) {
 }
 
 func TestEachRunOfAHandlerHasItsOwnMark(t *testing.T) {
-	_, first := serve(t, "1.")
-	_, second := serve(t, "1.")
+	_, first := enterHandler(t, "1.")
+	_, second := enterHandler(t, "1.")
 	assert.NotEqual(t, first.Mark(), second.Mark())
 }
 
 func TestNothingIsMarkedIfTheInitiatorTakesNoReceipts(t *testing.T) {
-	ctx, s := serve(t, "")
+	ctx, s := enterHandler(t, "")
 	_, compared := ext.ParseMark(s.Mark())
 	assert.False(t, compared)
 	trail, _ := ext.ParseTrailMark(s.Mark())
@@ -63,7 +65,7 @@ func TestNothingIsMarkedIfTheInitiatorTakesNoReceipts(t *testing.T) {
 }
 
 func TestAScopeEndsAtAnotherTransaction(t *testing.T) {
-	ctx, _ := serve(t, "1.")
+	ctx, _ := enterHandler(t, "1.")
 	assert.Nil(t, ScopeOf(xid.NewContext(ctx, "tc:8091:43")))
 	assert.Nil(t, ScopeOf(xid.NewContext(ctx, "")))
 }
@@ -71,7 +73,7 @@ func TestAScopeEndsAtAnotherTransaction(t *testing.T) {
 func TestAPathSurvivesAnyNumberOfHops(t *testing.T) {
 	path := "1."
 	for range 100 {
-		ctx, _ := serve(t, path)
+		ctx, _ := enterHandler(t, path)
 		path = ext.ParseCall(NewCall(ctx).String()).Path
 	}
 	assert.InDelta(t, ext.MaxPath, len(path), 4)
@@ -79,8 +81,8 @@ func TestAPathSurvivesAnyNumberOfHops(t *testing.T) {
 
 func TestOnlyAWriteThatMayStillCommitFailsTheReply(t *testing.T) {
 	for _, ctxErr := range []error{nil, context.Canceled} {
-		ctx, s := serve(t, "1.")
-		op, err := s.StartWrite(theXID, "the credit")
+		ctx, s := enterHandler(t, "1.")
+		op, err := s.StartWrite(testXID, "the credit")
 		require.NoError(t, err)
 		op.AbortsWith(func() error { return ctxErr })
 		_, err = s.End(ctx)
@@ -89,7 +91,7 @@ func TestOnlyAWriteThatMayStillCommitFailsTheReply(t *testing.T) {
 }
 
 func TestTheStackOfAPanicStaysOutOfTheReply(t *testing.T) {
-	ctx, s := serve(t, "1.")
+	ctx, s := enterHandler(t, "1.")
 	require.NoError(t, s.Go(ctx, func(context.Context) error { panic("nil map") }))
 	assert.EqualError(t, s.Wait(ctx), "a function of tm.Go failed: panic: nil map")
 }

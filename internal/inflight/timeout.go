@@ -62,6 +62,7 @@ func (t *CallerTimeout) Imminent() bool {
 	return t.callerWaits() && time.Until(t.waitEnd) < t.deadline.Sub(t.waitEnd)
 }
 
+// callerWaits reports whether the handler is still running and its caller has not timed out.
 func (t *CallerTimeout) callerWaits() bool {
 	return t != nil && !t.ended.Load() && time.Now().Before(t.deadline)
 }
@@ -73,10 +74,11 @@ func (t *CallerTimeout) callerWaits() bool {
 // A handler in an unchecked transaction allows no queueing at all. If it is late, its call may be repeated and both
 // runs would commit, and it does not know the deadlines of all its callers.
 func (s *Scope) queueLimit(ctx context.Context) string {
-	if !s.IsInitiator() && !s.call.Checked {
+	if !s.IsInitiator() && !s.config.Checked {
 		return ext.WithQueueLimit("", 0)
 	}
-	if t := CallerTimeoutOf(ctx); t.callerWaits() {
+	t := CallerTimeoutOf(ctx)
+	if t.callerWaits() {
 		return ext.WithQueueLimit("", t.LimitWait(ext.MaxCallTimeout))
 	}
 	return ""
@@ -90,7 +92,10 @@ func (s *Scope) queueLimit(ctx context.Context) string {
 //
 // A refusal is reported as a hazard, because the caller may have relied on the write after all, as with a one-way call.
 func (t *CallerTimeout) AdmitBranch(ctx context.Context, xid string) error {
-	if t == nil || t.scope == nil || t.scope.call.XID != xid || t.ended.Load() || time.Now().Before(t.deadline) {
+	if t == nil || t.scope == nil || t.scope.config.XID != xid {
+		return nil
+	}
+	if t.ended.Load() || time.Now().Before(t.deadline) {
 		return nil
 	}
 	if t.scope.Checked() || t.scope.hasStarted() {
@@ -105,5 +110,5 @@ func (t *CallerTimeout) AdmitBranch(ctx context.Context, xid string) error {
 func (s *Scope) hasStarted() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.branches > 0 || len(s.calls) > 0 || s.handedOn
+	return s.ledger.HasStarted()
 }

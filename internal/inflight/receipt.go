@@ -1,0 +1,159 @@
+package inflight
+
+import (
+	"github.com/qiao-tx/qiao/internal/inflight/ledger"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// The methods in this file lock the scope and pass the request to its ledger. Package ledger has the rules.
+
+// Mark returns the suffix for the request key of a new branch. It names the scope and its path, so that the coordinator
+// can compare the branch with the receipt. A branch that a handler begins after End gets a mark that makes it an
+// orphan.
+func (s *Scope) Mark() string {
+	if s == nil {
+		return ""
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.IssueMark(newID())
+}
+
+// Registered counts a branch that the coordinator has confirmed, and whose request key has the scope's mark.
+func (s *Scope) Registered() {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ledger.AddBranch()
+}
+
+// HasBranches reports whether Registered was called.
+func (s *Scope) HasBranches() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.HasBranches()
+}
+
+// Unmarked records that a branch was stored without its mark. That happens during a migration, when a Java coordinator
+// shares Qiao's store. The receipt must not count that branch.
+func (s *Scope) Unmarked() {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ledger.NoteUnmarkedBranch()
+}
+
+// HandOn records that the transaction was passed to another service in a way that is not tracked as a call. That
+// service may do work at any time, and the scope does not learn the outcome.
+func (s *Scope) HandOn() {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ledger.HandOn()
+}
+
+// Receipt returns the current receipt of a scope that is still running. It lists the scope even if it has no branch
+// yet, so it also covers the branches that the scope registers later.
+func (s *Scope) Receipt() ext.Receipt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.Receipt()
+}
+
+// Reply returns the value of Qiao-Receipt for a handler's reply: the receipt r, and the scope's hidden error.
+func (s *Scope) Reply(r ext.Receipt) string { return s.HiddenError().AppendTo(r.String()) }
+
+// HiddenError returns the hidden error of the first successful call that has one, or the zero value. A hidden error is
+// an exception that a Java handler threw although it replied with success.
+func (s *Scope) HiddenError() ext.HiddenError {
+	if s == nil {
+		return ext.HiddenError{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.HiddenError()
+}
+
+// CallNames returns the names of the scope's calls.
+func (s *Scope) CallNames() ext.CallNames {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.CallNames()
+}
+
+// Provisional returns the receipt for a reply whose headers are sent while the handler is still running. The caller may
+// never read the final receipt, so this receipt declares the scope's unfinished and future calls as unverified.
+func (s *Scope) Provisional() ext.Receipt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.IssueProvisional()
+}
+
+// Revocations returns the corrections to a provisional receipt that a handler must send to the coordinator when it
+// ends, in case its final receipt is lost. It returns nil if there was no provisional receipt. failed says whether
+// the handler has failed.
+func (s *Scope) Revocations(failed bool) []ext.Revocation {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.Revocations(failed)
+}
+
+// Checkpoint must be called before each outgoing call. If the initiator needs a new period for the call, Checkpoint
+// calls store, which must send the checkpoint to the coordinator.
+func (s *Scope) Checkpoint(store func(period int) error) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	period, due := s.ledger.BeginCheckpoint()
+	s.mu.Unlock()
+	if !due {
+		return
+	}
+	if err := store(period); err != nil {
+		// The checkpoint may or may not be stored, so the call counts in both periods.
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ledger.ConfirmCheckpoint(period)
+}
+
+// Periods returns the kind of each period, for the initiator's commit request. The result is empty if the initiator has
+// not called any service.
+func (s *Scope) Periods() ext.Periods {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.Periods()
+}
+
+// LostCall returns the path of a failed call of a handler that may have left unmarked branches behind, or "". It also
+// returns "" if the handler's receipt excuses such branches anyway.
+func (s *Scope) LostCall() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.ledger.LostCall()
+}
+
+// Attempts holds the initiator's record of the earlier, rolled-back attempts of a transaction. The zero value means
+// that there were none.
+type Attempts struct {
+	// LastXID is the XID of the latest attempt.
+	LastXID string
+	// requestsWithWork holds the requests that did work, or may have, in any of the attempts.
+	requestsWithWork ledger.RequestSet
+}
+
+// Attempts returns the record for the next attempt: the earlier attempts plus this one. s must be the initiator's
+// scope. orphaned is the name of a call that caused an orphan, or "".
+func (s *Scope) Attempts(orphaned string) Attempts {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return Attempts{LastXID: s.config.XID, requestsWithWork: s.ledger.RequestsWithWork(orphaned)}
+}
