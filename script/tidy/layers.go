@@ -193,6 +193,7 @@ func Packages() []Package {
 		{"datasource/internal/exec/answer", false, "checks answers about rows that a statement has left unchanged",
 			[]string{"datasource/internal/exec/strategy", "datasource/internal/lru"}},
 		{"datasource/internal/exec", false, "AT's executor: local transactions on any driver", []string{"datasource/internal/exec/answer"}},
+		{"datasource/internal/exec/exectest", false, "runs transcripts of the executor on a scripted database and coordinator, for tests", []string{"datasource/at"}},
 		{"datasource/at", false, "AT: the driver.Conn wrapper and its rm.Resource",
 			[]string{"datasource/internal/failover", "datasource/internal/dialect/mysql", "datasource/internal/dialect/postgres", "datasource/internal/dialect/sqlite",
 				"datasource/internal/exec", "datasource/internal/rollback", "datasource/undo", "datasource/meta", "datasource/sqlparse/tidb", "datasource/wrap", "protocol/compress", "script/client/at/db", "script/ddl"}},

@@ -1,0 +1,114 @@
+package exectest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// coordinator is the scripted coordinator. It has the lock queue, shared locks and the tracking of reads.
+type coordinator struct{ story *story }
+
+// ask prints a request, and converts the script's reply. It also returns the text of the reply.
+func (c coordinator) ask(request string) (string, ext.Decided, error) {
+	c.story.elapse(coordinatorLatency)
+	text := c.story.ask("tc", request)
+	decided := ext.Decided{Cursor: 1}
+	switch text {
+	case "", "free", "queue":
+		decided.CleanFor = time.Hour
+	case "dirty":
+		decided.CleanFor = time.Microsecond
+	case "unknown":
+	case "held", "rolling-back", "deadlock":
+		return text, decided, &rm.LockConflict{Holder: "other", FailFast: text != "held", Deadlock: text == "deadlock"}
+	case "unreachable":
+		return text, ext.Decided{}, errors.New("the coordinator is unreachable")
+	default:
+		c.story.t.Errorf("the coordinator cannot reply %q to %q", text, request)
+	}
+	return text, decided, nil
+}
+
+// formatKeys marks the lock keys as shared if any of them are.
+func formatKeys(keys string, shared int, groups protocol.LockGroups) string {
+	if shared > 0 || len(groups) > 0 {
+		return keys + " (shared)"
+	}
+	return keys
+}
+
+func (coordinator) RegisterResource(context.Context, rm.Resource) error { return nil }
+func (coordinator) SharesLocks(context.Context) bool                    { return true }
+func (coordinator) TracksReads(context.Context) (bool, error)           { return true, nil }
+
+func (c coordinator) RegisterBranch(_ context.Context, r rm.Registration) (int64, error) {
+	_, _, err := c.ask("register " + formatKeys(r.LockKey, r.Shared, r.Groups))
+	return 1, err
+}
+
+func (c coordinator) ReportBranch(context.Context, rm.Report) error {
+	_, _, err := c.ask("report the branch as failed")
+	return err
+}
+
+func (c coordinator) CheckLocks(_ context.Context, _ string, _ protocol.BranchType, _, keys string) error {
+	_, _, err := c.ask("check locks " + keys)
+	return err
+}
+
+// ReserveLocks prints "queue for" if the caller is willing to wait, and uses up that wait if the rows stay held.
+func (c coordinator) ReserveLocks(_ context.Context, r rm.Reservation) error {
+	verb := "reserve "
+	if r.Wait > 0 {
+		verb = "queue for "
+	}
+	text, _, err := c.ask(verb + formatKeys(r.LockKey, r.Shared, r.Groups))
+	if text == "held" {
+		c.story.elapse(r.Wait)
+	}
+	return err
+}
+
+func (c coordinator) ReleaseLocks(_ context.Context, r rm.Reservation) {
+	c.story.print("tc", strings.TrimSpace("release "+r.LockKey))
+}
+
+func (c coordinator) CheckDecided(_ context.Context, _, _, keys string, q ext.CheckDecided) (ext.Decided, error) {
+	_, decided, err := c.ask("check decided " + formatKeys(keys, q.Shared, q.Groups))
+	return decided, err
+}
+
+// CheckRead prints the columns of each table, and the numbers of rows and lookups that have fingerprints.
+func (c coordinator) CheckRead(_ context.Context, _, _, keys string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+	request := strings.TrimSpace("check read " + formatKeys(keys, q.Shared, q.Groups))
+	var rows []uint64
+	for _, table := range read.Tables {
+		request += fmt.Sprintf(", remember %s%v rows=%d lookups=%d", table.Table, table.Columns, len(table.Rows), len(table.Lookups))
+		for _, row := range table.Rows {
+			rows = append(rows, row[0])
+		}
+	}
+	if read.Proven {
+		request += ", proven"
+	}
+	if read.Locked {
+		request += ", locked"
+	}
+	text, decided, err := c.ask(request)
+	if text == "queue" {
+		return decided, ext.ReadChecked{QueueFor: rows}, nil
+	}
+	return decided, ext.ReadChecked{Remembered: decided.CleanFor == time.Hour || read.Proven}, err
+}
+
+func (c coordinator) CheckWrites(context.Context, string, string, ext.CheckWrites) (*ext.StaleWrite, error) {
+	_, _, err := c.ask("check writes")
+	return nil, err
+}
