@@ -55,6 +55,13 @@ CHANGED ?=
 PACKAGES ?=
 FLAKY ?=
 
+# Some packages hold several suites, each in files with a common prefix. $(call tests-in,FILES) expands to a pattern for
+# -run or -skip that matches the tests in these files.
+tests-in = '^($(shell grep -ho '^func Test[A-Za-z0-9_]*' $(1) | cut -c6- | paste -sd '|' -))$$'
+STARTER_FILES := test/javaclient/starter_*_test.go
+COMPAT_FILES := test/javatc/compat_*test.go
+BESIDE_FILES := test/javatc/sidebyside_*_test.go
+
 # Enable integration tests, because the long-running targets consist of them. make test disables them again.
 export QIAO_INTEGRATION := 1
 
@@ -140,7 +147,7 @@ calltrees: ## run generated call trees through real frameworks, nginx and Java, 
 	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED) -control
 
 starter: ## test the Spring Boot starter on Spring Boot 2.7 to 4 and Seata 1.6 to 2.6, with each transport, ORM and database, with Nacos, and in a shop with retries and killed processes; STACKS='jpa,PostgreSQL' selects the stacks for the lock queue's tests (needs Maven, root, and cargo or QIAO_TEST_NACOS)
-	go test -count=1 -v -timeout 2h ./test/starter -all-stacks
+	go test -count=1 -v -timeout 2h ./test/javaclient -run $(call tests-in,$(STARTER_FILES)) -all-stacks
 	go test -count=1 -v -timeout 2h ./test/javaclient -run 'StarterQueues/$(STACKS)' -all-stacks
 	go -C client/dubbo test -count=1 -v -timeout 2h ./internal/dubbojava -run Starter -long
 	go test -count=1 -v -timeout 1h ./samples/shop/play -run DubboRetries -orders 3000
@@ -152,7 +159,7 @@ kills: ## test recovery from kill -9 of store writers, of sessions with XA branc
 	go test -count=1 -timeout 2h -v ./samples/orders -run Faults -long
 
 beside: ## run Qiao's and Java's coordinators on the same tables of MariaDB, MySQL and PostgreSQL, and move clients between them under load; BESIDE=5m sets the time for each database (needs Maven)
-	go test -count=1 -timeout 2h -v ./test/sidebyside -long $(BESIDE)
+	go test -count=1 -timeout 2h -v ./test/javatc -run $(call tests-in,$(BESIDE_FILES)) -move-for $(BESIDE)
 
 # make neighbours tests with Consul, Eureka, Polaris, a Nacos-compatible server, Pixiu, Kafka, Jaeger, Arana, Vitess,
 # ShardingSphere and seekdb. They are compiled once, into the user's cache directory. It also tests with:
@@ -255,8 +262,8 @@ chart: ## check the Helm chart, and render its examples into charts/rendered for
 	bin/render
 
 compat: ## run Java clients of all versions against Qiao's and Java's coordinators, and regenerate test/compat/README.md (needs Maven, takes half an hour)
-	go test -count=1 -v -timeout 90m ./test/compat -clients all -processes all -coordinators qiao,java -rewrite
-	go test -count=1 -v -timeout 90m ./test/javaclient ./test/javatc -long
+	go test -count=1 -v -timeout 90m ./test/javatc -run $(call tests-in,$(COMPAT_FILES)) -clients all -processes all -coordinators qiao,java -rewrite
+	go test -count=1 -v -timeout 90m ./test/javaclient ./test/javatc -skip $(call tests-in,$(STARTER_FILES) $(COMPAT_FILES) $(BESIDE_FILES)) -long
 	go -C client/dubbo test -count=1 -v -timeout 90m ./internal/dubbojava -long
 
 tags: ## start a release by writing its version into all go.mod files, committing, and tagging each module; VERSION=v1.2.3 sets the version

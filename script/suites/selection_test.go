@@ -43,7 +43,7 @@ func TestTheSelectionUnderstandsThisTree(t *testing.T) {
 	packages, err := readDependencies()
 	require.NoError(t, err)
 	for file, dependent := range map[string]string{
-		"cmd/qiao/main.go":                      "test/overhttp",
+		"cmd/qiao/main.go":                      "test/system",
 		"script/client/at/db/mysql.sql":         "outbox",
 		"datasource/undo/testdata/anything.txt": "datasource/at",
 		"tm/doc.go":                             "client/gin",

@@ -28,8 +28,8 @@ const ours = "github.com/qiao-tx/qiao"
 // longest lists the packages whose tests take the longest. They are started first, so that the run does not end with
 // one slow package running alone.
 var longest = []string{
-	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/sidebyside", "test/javatc", "test/faults",
-	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "datasource/xa", "test/compat",
+	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/javatc", "test/faults",
+	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "datasource/xa",
 	"samples/shop", "test/failover", "test/differential", "test/history", "server/gateway", "test/upgrade", "server/sim",
 	"script/tidy", "script/mutants",
 	"client/dubbo", "client/dubbomq", "client/rocketmq", "script/release", "client/naming/xds", "samples/orms", "samples/dubbo", // modules

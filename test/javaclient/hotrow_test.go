@@ -33,7 +33,7 @@ var serviceNames = []string{"Seata", "starter"}
 
 // BenchmarkStarter compares a Spring service without Qiao's starter and with it, both with default settings.
 func BenchmarkStarter(b *testing.B) {
-	s := openStock(b, stack{*hotORM, *hotDatabase, *hotSeata})
+	s := openStock(b, stockStack{*hotORM, *hotDatabase, *hotSeata})
 	// These options override the defaults of tests, which start Java with a small heap and without its optimizing
 	// compiler.
 	options := []string{"-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC", "-Xms1g", "-Xmx1g", "-Dlogging.level.root=off"}
@@ -66,7 +66,7 @@ func benchmarkHotRow(b *testing.B, s *stock, plain, starter seller) {
 	sell := func(place seller, callers int, style string) sales {
 		return s.sell(b.Context(), place, onOneRow(callers, style, *hotPayment, lasting(*hotFor)))
 	}
-	fmt.Printf("%s; Go alone %s\n", s.stack, sell(s.inGo, *hotGo, "transactional"))
+	fmt.Printf("%s; Go alone %s\n", s.stockStack, sell(s.inGo, *hotGo, "transactional"))
 	for style := range strings.SplitSeq(*hotStyles, ",") {
 		for i, service := range []seller{plain, starter} {
 			alone := sell(service, *hotCallers, style)

@@ -28,7 +28,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-var allStacks = flag.Bool("all-stacks", false, "test the starter's queue with each ORM, database and end of Seata's versions")
+var allStacks = flag.Bool("all-stacks", false, "test the starter on every stack, with Dubbo and Nacos, and its queue with each ORM and database")
 
 const oldestSeata, newestSeata = "2.1.0", "2.6.0"
 
@@ -41,9 +41,9 @@ func TestStarterQueuesForRows(t *testing.T) {
 	for _, orm := range []string{"mybatis", "jpa"} {
 		for _, database := range []string{"MariaDB", "MySQL", "PostgreSQL"} {
 			for _, seata := range []string{newestSeata, oldestSeata} {
-				on := stack{orm, database, seata}
+				on := stockStack{orm, database, seata}
 				t.Run(on.String(), func(t *testing.T) {
-					if on != (stack{"mybatis", "MariaDB", newestSeata}) && !*allStacks {
+					if on != (stockStack{"mybatis", "MariaDB", newestSeata}) && !*allStacks {
 						testenv.LeftTo(t, "make starter")
 					}
 					testQueue(t, on)
@@ -59,7 +59,7 @@ type queueTest struct {
 	operator *operator.Client
 }
 
-func testQueue(t *testing.T, on stack) {
+func testQueue(t *testing.T, on stockStack) {
 	s := openStock(t, on)
 	q := startQueueTest(t, s)
 	t.Run("keys", q.testKeys)

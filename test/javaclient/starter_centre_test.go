@@ -1,6 +1,6 @@
 //go:build linux
 
-package starter
+package javaclient
 
 import (
 	"fmt"
@@ -31,7 +31,7 @@ func (s *shop) testExtensions(t *testing.T) {
 	s.testBusinessKey(t)
 	assert.Regexp(t, "^"+commitRefused, s.order(t, fallBack(call("feign", s.address, take, decline))).Exception)
 	s.expectTaken(t, 0)
-	s.expectQueue(t, "main", func() order { return s.order(t, take) })
+	s.expectQueue(t, "main", func() shopOrder { return s.order(t, take) })
 }
 
 // TestCustomConfigurationCentre is the quick form of TestNacos. Seata ignores the transport settings in Spring's
@@ -73,7 +73,7 @@ func TestNacos(t *testing.T) {
 			s.testExtensions(t)
 			for _, merging := range []bool{false, true} {
 				publish(merging)
-				require.Eventually(t, func() bool { return len(s.logLines(fmt.Sprint("The centre has set merging to ", merging))) > 0 }, patience, tick)
+				require.Eventually(t, func() bool { return len(s.logLines(fmt.Sprint("The centre has set merging to ", merging))) > 0 }, shopPatience, tick)
 				s.testExtensions(t)
 			}
 		})

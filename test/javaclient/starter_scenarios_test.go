@@ -1,6 +1,6 @@
 //go:build linux
 
-package starter
+package javaclient
 
 import (
 	"context"
@@ -91,7 +91,7 @@ func (s *shop) testQueues(t *testing.T) {
 				s.expectTakenFrom(t, name, 1)
 				return
 			}
-			s.expectQueue(t, name, func() order { return s.order(t, takeFrom(name)) })
+			s.expectQueue(t, name, func() shopOrder { return s.order(t, takeFrom(name)) })
 		})
 	}
 	if late, ok := s.databases["late"]; ok {
@@ -101,10 +101,10 @@ func (s *shop) testQueues(t *testing.T) {
 
 // expectQueue checks that an order waits in the coordinator's lock queue for the row of the named database, and then
 // commits.
-func (s *shop) expectQueue(t *testing.T, name string, place func() order) {
+func (s *shop) expectQueue(t *testing.T, name string, place func() shopOrder) {
 	require.Empty(t, place().Exception) // warm-up: a first request can take longer than a reservation lasts
 	holder, release := s.reserve(t, name)
-	done := make(chan order, 1)
+	done := make(chan shopOrder, 1)
 	go func() { done <- place() }()
 	waits := s.awaitWaits(t, done)
 	release()
@@ -116,13 +116,13 @@ func (s *shop) expectQueue(t *testing.T, name string, place func() order) {
 }
 
 // awaitWaits returns the waiters in the coordinator's lock queue, as soon as there are any or the order is done.
-func (s *shop) awaitWaits(t *testing.T, done chan order) (waits []operator.Wait) {
+func (s *shop) awaitWaits(t *testing.T, done chan shopOrder) (waits []operator.Wait) {
 	assert.Eventually(t, func() bool {
 		page, err := s.operator.Waits(t.Context())
 		assert.NoError(t, err)
 		waits = page.Items
 		return len(waits) > 0 || len(done) > 0
-	}, patience, tick)
+	}, shopPatience, tick)
 	return waits
 }
 
@@ -134,7 +134,7 @@ func (s *shop) testRush(t *testing.T) {
 	var all sync.WaitGroup
 	for range callers {
 		all.Go(func() {
-			for _, steps := range [][]step{{take}, {take, decline}, {take}} {
+			for _, steps := range [][]shopStep{{take}, {take, decline}, {take}} {
 				if s.order(t, steps...).Exception == "" {
 					committed.Add(1)
 				}
@@ -198,11 +198,11 @@ func testChecked(t *testing.T, plain *shop) {
 			testReceipts(t, checked, plain, caller, plain.address)
 			testHiddenErrorIsReported(t, plain, checked, caller)
 			testHiddenErrorIsReported(t, checked, plain, caller)
-			plain.expectQueue(t, "main", func() order { return checked.order(t, call(caller, plain.address, take)) })
+			plain.expectQueue(t, "main", func() shopOrder { return checked.order(t, call(caller, plain.address, take)) })
 		})
 	}
 	t.Run("unchecked Feign caller queues", func(t *testing.T) {
-		checked.expectQueue(t, "main", func() order { return plain.order(t, call("feign", checked.address, take)) })
+		checked.expectQueue(t, "main", func() shopOrder { return plain.order(t, call("feign", checked.address, take)) })
 	})
 	if checked.actuator {
 		t.Run("meters", checked.testMeters)
@@ -241,7 +241,7 @@ func testHiddenErrorIsReported(t *testing.T, initiator, callee *shop, caller str
 	initiator.expectTaken(t, 1)
 
 	throughMiddle := call(caller, callee.address, call(caller, initiator.address, sellOut))
-	for _, hiding := range []step{soldOut, throughMiddle} {
+	for _, hiding := range []shopStep{soldOut, throughMiddle} {
 		o := initiator.order(t, take, hiding)
 		assert.Empty(t, o.Exception)
 		initiator.expectTaken(t, 1)
@@ -257,7 +257,7 @@ func testRefusing(t *testing.T, plain *shop) {
 		t.Run(caller, func(t *testing.T) {
 			soldOut := call(caller, plain.address, sellOut)
 			throughMiddle := call(caller, plain.address, call(caller, refusing.address, sellOut))
-			for _, hiding := range []step{soldOut, throughMiddle} {
+			for _, hiding := range []shopStep{soldOut, throughMiddle} {
 				assert.Regexp(t, "^"+commitRefused+".*SoldOut", refusing.order(t, take, hiding).Exception)
 				refusing.expectTaken(t, 0)
 				assert.Empty(t, refusing.order(t, take, acceptErrors(hiding)).Exception)
@@ -273,7 +273,7 @@ func testRefusing(t *testing.T, plain *shop) {
 // testNoQueue checks that an order ignores another transaction's reservation, as it does without the starter.
 func (s *shop) testNoQueue(t *testing.T) {
 	_, release := s.reserve(t, "main")
-	done := make(chan order, 1)
+	done := make(chan shopOrder, 1)
 	go func() { done <- s.order(t, take) }()
 	assert.Empty(t, s.awaitWaits(t, done))
 	release()
@@ -305,9 +305,9 @@ func (s *shop) testMeters(t *testing.T) {
 	s.expectTaken(t, 1)
 	expectIncrease("qiao.lock.waits?tag=outcome:granted", func() {
 		_, release := s.reserve(t, "main")
-		done := make(chan order, 1)
+		done := make(chan shopOrder, 1)
 		go func() { done <- s.order(t, take) }()
-		assert.Eventually(t, func() bool { return s.meter(t, "qiao.lock.waiting") == 1 }, patience, tick)
+		assert.Eventually(t, func() bool { return s.meter(t, "qiao.lock.waiting") == 1 }, shopPatience, tick)
 		release()
 		assert.Empty(t, (<-done).Exception)
 	})
@@ -353,6 +353,6 @@ func TestDubbo(t *testing.T) {
 		provider := m.startShop(t, "shop.dubbo-port="+portOf(t, address))
 		checked := m.startShop(t, "shop.dubbo-port="+portOf(t, testenv.FreeAddress(t)), "qiao.checked=true")
 		testReceipts(t, checked, provider, "dubbo", address)
-		provider.expectQueue(t, "main", func() order { return checked.order(t, call("dubbo", address, take)) })
+		provider.expectQueue(t, "main", func() shopOrder { return checked.order(t, call("dubbo", address, take)) })
 	})
 }

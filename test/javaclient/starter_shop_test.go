@@ -1,6 +1,6 @@
 //go:build linux
 
-package starter
+package javaclient
 
 import (
 	"bytes"
@@ -32,32 +32,32 @@ import (
 )
 
 const (
-	patience = time.Minute
-	tick     = 10 * time.Millisecond
+	shopPatience = time.Minute
+	tick         = 10 * time.Millisecond
 )
 
-// step is an action of the application in testdata/shop. See Steps.java.
-type step struct {
-	Action  string `json:"action"`
-	Bean    string `json:"bean,omitempty"`
-	Address string `json:"address,omitempty"`
-	Steps   []step `json:"steps,omitempty"`
+// shopStep is an action of the application in testdata/shop. See Steps.java.
+type shopStep struct {
+	Action  string     `json:"action"`
+	Bean    string     `json:"bean,omitempty"`
+	Address string     `json:"address,omitempty"`
+	Steps   []shopStep `json:"steps,omitempty"`
 }
 
 var (
 	take = takeFrom("main")
 	// sellOut throws an exception that the shop's exception handler turns into a response with status 200.
-	sellOut = step{Action: "sell out"}
+	sellOut = shopStep{Action: "sell out"}
 	// decline throws an exception that the caller sees.
-	decline = step{Action: "decline"}
+	decline = shopStep{Action: "decline"}
 )
 
-func takeFrom(database string) step   { return step{Action: "take", Bean: database} }
-func fallBack(steps ...step) step     { return step{Action: "fall back", Steps: steps} }
-func acceptErrors(steps ...step) step { return step{Action: "accept errors", Steps: steps} }
+func takeFrom(database string) shopStep       { return shopStep{Action: "take", Bean: database} }
+func fallBack(steps ...shopStep) shopStep     { return shopStep{Action: "fall back", Steps: steps} }
+func acceptErrors(steps ...shopStep) shopStep { return shopStep{Action: "accept errors", Steps: steps} }
 
-func call(caller, address string, steps ...step) step {
-	return step{Action: "call", Bean: caller, Address: address, Steps: steps}
+func call(caller, address string, steps ...shopStep) shopStep {
+	return shopStep{Action: "call", Bean: caller, Address: address, Steps: steps}
 }
 
 // market is a coordinator for the shops of one stack.
@@ -96,7 +96,7 @@ func (m *market) expectHiddenError(t *testing.T, xid string) {
 		require.NotEqual(c, -1, i, "the hazards are %+v", overview.Hazards)
 		reported = overview.Hazards[i]
 		require.Equal(c, xid, reported.Examples[0].XID)
-	}, patience, tick)
+	}, shopPatience, tick)
 	assert.Contains(t, reported.Examples[0].Cause, "SoldOut")
 	assert.Equal(t, m.hiddenErrors+1, reported.Count, "%+v", reported.Examples)
 	m.hiddenErrors = reported.Count
@@ -107,11 +107,11 @@ type shop struct {
 	*market
 	address   string
 	log       func() string
-	databases map[string]*database
+	databases map[string]*shopDatabase
 }
 
-// database has the row from which orders take items.
-type database struct {
+// shopDatabase has the row from which orders take items.
+type shopDatabase struct {
 	*sql.DB
 	resourceID string
 	// taken is the number of items that the tests have expected so far.
@@ -146,7 +146,7 @@ func (m *market) startShopWith(t *testing.T, cfg shopConfig) *shop {
 	if cfg.home == "" {
 		cfg.home = t.TempDir()
 	}
-	s := &shop{market: m, address: testenv.FreeAddress(t), databases: map[string]*database{}}
+	s := &shop{market: m, address: testenv.FreeAddress(t), databases: map[string]*shopDatabase{}}
 	arguments := []string{
 		// On a busy machine, a starting JVM may be too slow for its first request. This lets it reconnect with the next
 		// request.
@@ -182,7 +182,7 @@ func portOf(t *testing.T, address string) string {
 	return port
 }
 
-func openDatabase(t *testing.T, dsn string) *database {
+func openDatabase(t *testing.T, dsn string) *shopDatabase {
 	db, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })
@@ -191,7 +191,7 @@ func openDatabase(t *testing.T, dsn string) *database {
 		require.NoError(t, err)
 	}
 	resourceID, _, _ := strings.Cut(testenv.JDBC(t, dsn), "?")
-	return &database{DB: db, resourceID: resourceID}
+	return &shopDatabase{DB: db, resourceID: resourceID}
 }
 
 // logLines returns the lines of the shop's log that contain a text.
@@ -200,7 +200,7 @@ func (s *shop) logLines(text string) []string {
 }
 
 // post sends steps to the shop, in the global transaction of ctx if it has one.
-func (s *shop) post(ctx context.Context, path string, steps []step) (reply []byte, err error) {
+func (s *shop) post(ctx context.Context, path string, steps []shopStep) (reply []byte, err error) {
 	body, err := json.Marshal(steps)
 	if err != nil {
 		return nil, err
@@ -223,13 +223,13 @@ func (s *shop) post(ctx context.Context, path string, steps []step) (reply []byt
 }
 
 // join runs steps in the global transaction of ctx.
-func (s *shop) join(ctx context.Context, steps ...step) error {
+func (s *shop) join(ctx context.Context, steps ...shopStep) error {
 	_, err := s.post(ctx, "/steps", steps)
 	return err
 }
 
-// order is the result of a transaction that a shop has begun.
-type order struct {
+// shopOrder is the result of a transaction that a shop has begun.
+type shopOrder struct {
 	ID, XID string
 	// Exception has the class and message of the exception that the annotated method threw, and of its root cause. It
 	// is empty on success.
@@ -239,10 +239,12 @@ type order struct {
 const commitRefused = "io.github.qiaotx.spring.CommitRefusedException"
 
 // order runs steps in a transaction that the shop begins. It may be called from any goroutine.
-func (s *shop) order(t *testing.T, steps ...step) order { return s.orderWith(t, false, steps...) }
+func (s *shop) order(t *testing.T, steps ...shopStep) shopOrder {
+	return s.orderWith(t, false, steps...)
+}
 
-func (s *shop) orderWith(t *testing.T, oldAnnotation bool, steps ...step) order {
-	o := order{ID: rand.Text()}
+func (s *shop) orderWith(t *testing.T, oldAnnotation bool, steps ...shopStep) shopOrder {
+	o := shopOrder{ID: rand.Text()}
 	reply, err := s.post(t.Context(), fmt.Sprintf("/order?id=%s&oldAnnotation=%t", o.ID, oldAnnotation), steps)
 	if assert.NoError(t, err) {
 		assert.NoError(t, json.Unmarshal(reply, &o))
@@ -262,7 +264,7 @@ func (s *shop) expectTakenFrom(t *testing.T, name string, n int) {
 		locks, err := s.operator.Locks(t.Context(), operator.LockFilter{})
 		require.NoError(c, err)
 		require.Empty(c, locks.Items)
-	}, patience, tick)
+	}, shopPatience, tick)
 	db := s.databases[name]
 	before := db.taken
 	require.NoError(t, db.QueryRow("SELECT taken FROM stock").Scan(&db.taken))
@@ -277,7 +279,7 @@ func (s *shop) reserve(t *testing.T, name string) (holder string, release func()
 	tx, err := app.TM().Begin(t.Context(), tm.Options{Name: "holder"})
 	require.NoError(t, err)
 	queue := app.RM().(rm.LockReserver)
-	turn := rm.Reservation{XID: tx.XID(), ResourceID: s.databases[name].resourceID, LockKey: "stock:1", Holder: "go", Wait: patience}
+	turn := rm.Reservation{XID: tx.XID(), ResourceID: s.databases[name].resourceID, LockKey: "stock:1", Holder: "go", Wait: shopPatience}
 	require.NoError(t, queue.ReserveLocks(t.Context(), turn))
 	return tx.XID(), func() {
 		queue.ReleaseLocks(t.Context(), turn)

@@ -1,10 +1,9 @@
 //go:build linux
 
-package starter
+package javaclient
 
 import (
 	"cmp"
-	"flag"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,8 +15,6 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
-
-var allStacks = flag.Bool("all-stacks", false, "test the starter on every stack, with Dubbo and with Nacos")
 
 // stack holds the versions of the libraries on which the application in testdata/shop runs. A library without a version
 // is left out.

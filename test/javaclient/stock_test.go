@@ -27,17 +27,17 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// stack is the ORM, database and Seata version of the Spring service in the directory stock.
-type stack struct {
+// stockStack is the ORM, database and Seata version of the Spring service in the directory stock.
+type stockStack struct {
 	// orm is mybatis or jpa.
 	orm, database, seata string
 }
 
-func (s stack) String() string { return s.orm + "," + s.database + "," + s.seata }
+func (s stockStack) String() string { return s.orm + "," + s.database + "," + s.seata }
 
 // stock is a database of accounts with its coordinator and a Go service.
 type stock struct {
-	stack
+	stockStack
 	tc   *testenv.Coordinator
 	jdbc string
 	app  *client.Client
@@ -50,9 +50,9 @@ type stock struct {
 
 const stockAccounts = 64
 
-func openStock(t testing.TB, on stack) *stock {
+func openStock(t testing.TB, on stockStack) *stock {
 	testenv.NeedJava(t)
-	s := &stock{stack: on, tc: testenv.Qiao(t)}
+	s := &stock{stockStack: on, tc: testenv.Qiao(t)}
 	cfg := datasource.Config{Driver: "mysql"}
 	dialect := datasource.MySQL
 	switch on.database {

@@ -1,6 +1,6 @@
 //go:build linux
 
-package compat
+package javatc
 
 import (
 	"testing"
@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// coordinator is the server under test, either Qiao's or Java's.
-type coordinator interface {
+// compatCoordinator is the server under test, either Qiao's or Java's.
+type compatCoordinator interface {
 	// Address stays the same after Restart.
 	Address() string
 	Kill()
@@ -24,7 +24,7 @@ const (
 
 // start starts a coordinator of the given kind. If batch is true, the coordinator replies to merged requests with a
 // BatchResult, provided that the client supports it.
-func start(t *testing.T, kind string, batch bool) coordinator {
+func start(t *testing.T, kind string, batch bool) compatCoordinator {
 	if kind == kindJava {
 		options := testenv.JavaTCOptions{}
 		if batch {

@@ -1,6 +1,6 @@
 //go:build linux
 
-package compat
+package javatc
 
 import (
 	"context"
@@ -23,7 +23,7 @@ import (
 type run struct {
 	t       *testing.T
 	version string
-	tc      coordinator
+	tc      compatCoordinator
 	db      *sql.DB
 	// url is the database's JDBC URL with credentials. resource is the same URL without them.
 	url, resource string
@@ -32,7 +32,7 @@ type run struct {
 	app string
 	// orders and stock are processes of two different applications. second and distant belong to the same application
 	// as orders. second runs on the same host, and distant on another host.
-	orders, second, distant, stock *client
+	orders, second, distant, stock *compatClient
 
 	steps []observed
 	ids   map[string]string // of the current step
@@ -44,8 +44,8 @@ type observed struct {
 	lines []string
 }
 
-// client is one Java process, with the tap that records its messages.
-type client struct {
+// compatClient is one Java process, with the tap that records its messages.
+type compatClient struct {
 	*javapeer.Peer
 	name string
 	tap  *tap
@@ -54,9 +54,9 @@ type client struct {
 type command = javapeer.Command
 
 const (
-	action = "debit" // a TCC resource of every client
-	atDB   = "at"    // the data source for AT of every client
-	xaDB   = "xa"
+	debitAction = "debit" // a TCC resource of every client
+	atDB        = "at"    // the data source for AT of every client
+	xaDB        = "xa"
 )
 
 // merging returns the JVM options that make a client merge all of its requests, or none.
@@ -68,7 +68,7 @@ func merging(on bool) []string {
 	return options
 }
 
-func newRun(t *testing.T, version string, tc coordinator) *run {
+func newRun(t *testing.T, version string, tc compatCoordinator) *run {
 	r := &run{t: t, version: version, tc: tc, app: "orders-" + version}
 	dsn := testenv.MariaDB(t)
 	cfg, err := mysql.ParseDSN(dsn)
@@ -87,11 +87,11 @@ INSERT INTO account (id, owner, money) VALUES (1, 'ann', 100), (2, 'bob', 100);`
 }
 
 // launch starts a client of the run's version. Its tap connects to the coordinator from the IP address from.
-func (r *run) launch(name, app, from string, options ...string) *client {
+func (r *run) launch(name, app, from string, options ...string) *compatClient {
 	r.t.Helper()
 	path, err := classpath(r.version)
 	require.NoError(r.t, err)
-	c := &client{name: name, tap: newTap(r.t, from)}
+	c := &compatClient{name: name, tap: newTap(r.t, from)}
 	c.tap.LeadTo(r.tc.Address())
 	// Old versions access the JDK's internal classes by reflection.
 	for _, opened := range []string{"java.lang", "java.util", "java.math", "java.sql/java.sql"} {
@@ -105,7 +105,7 @@ func (r *run) launch(name, app, from string, options ...string) *client {
 		Classpath: path, Main: "qiao.Client", Args: []string{app},
 		Options: append(options, "-Dservice.default.grouplist="+c.tap.Address()),
 	})
-	c.Must(command{"op": "action", "name": action})
+	c.Must(command{"op": "action", "name": debitAction})
 	c.Must(command{"op": "at", "name": atDB, "url": r.url})
 	return c
 }
@@ -141,7 +141,7 @@ func (r *run) see(format string, args ...any) {
 }
 
 // tell sends a command to a client, and records the client's result.
-func (r *run) tell(label string, c *client, cmd command) javapeer.Answer {
+func (r *run) tell(label string, c *compatClient, cmd command) javapeer.Answer {
 	a := c.Do(cmd)
 	r.see("%s: %s", label, told(a))
 	return a
@@ -158,9 +158,9 @@ func told(a javapeer.Answer) string {
 	}
 }
 
-func (r *run) begin(c *client) string { return r.beginNamed(c, "compat", 600_000) }
+func (r *run) begin(c *compatClient) string { return r.beginNamed(c, "compat", 600_000) }
 
-func (r *run) beginNamed(c *client, name string, timeoutMillis int) string {
+func (r *run) beginNamed(c *compatClient, name string, timeoutMillis int) string {
 	return c.Must(command{"op": "begin", "name": name, "timeout": timeoutMillis}).XID
 }
 
@@ -173,9 +173,9 @@ var transient = map[string]bool{
 const settling = 3 * time.Minute
 
 // ends waits until transaction x has settled, and records its final status.
-func (r *run) ends(c *client, x string) { r.endsWithin(settling, c, x) }
+func (r *run) ends(c *compatClient, x string) { r.endsWithin(settling, c, x) }
 
-func (r *run) endsWithin(patience time.Duration, c *client, x string) {
+func (r *run) endsWithin(patience time.Duration, c *compatClient, x string) {
 	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
 		a := c.Do(command{"op": "status", "xid": x})
 		if !transient[a.Status] || time.Now().After(deadline) {
@@ -195,7 +195,7 @@ func await(patience time.Duration, holds func() bool) bool {
 	return true
 }
 
-func (r *run) events(label string, c *client) {
+func (r *run) events(label string, c *compatClient) {
 	r.see("%s: %s", label, strings.Join(c.Must(command{"op": "events"}).Events, ", "))
 }
 
@@ -258,7 +258,7 @@ func (r *run) lockQuery(x string) command {
 
 // orderedTo waits until one of the clients has received a phase-two request for transaction x, and returns that
 // client's name. It returns "nobody" if the timeout passes first.
-func orderedTo(x string, patience time.Duration, clients ...*client) string {
+func orderedTo(x string, patience time.Duration, clients ...*compatClient) string {
 	name := "nobody"
 	await(patience, func() bool {
 		for _, c := range clients {

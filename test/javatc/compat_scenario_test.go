@@ -1,6 +1,6 @@
 //go:build linux
 
-package compat
+package javatc
 
 import (
 	"fmt"
@@ -25,7 +25,7 @@ const (
 
 // scenario runs all steps, which are the same for every version and coordinator. batching is a second coordinator of
 // the same kind, which batches its responses.
-func (r *run) scenario(batching coordinator) {
+func (r *run) scenario(batching compatCoordinator) {
 	r.orders = r.launch("the process that registered the branch", r.app, "127.0.0.1")
 	r.stock = r.launch("the other application", "stock", "127.0.0.1")
 	r.step("registration", r.registration)
@@ -88,7 +88,7 @@ func (r *run) noBranches() {
 	r.ends(r.orders, x)
 }
 
-var transfer = []string{
+var transferStatements = []string{
 	"UPDATE account SET money = money - 30 WHERE id = 1",
 	"UPDATE account SET money = money + 30 WHERE id = 2",
 	"INSERT INTO account (id, owner, money) VALUES (3, 'cid', 1)",
@@ -96,7 +96,7 @@ var transfer = []string{
 
 func (r *run) atCommit() {
 	x := r.begin(r.orders)
-	r.tell("statements", r.orders, sqlOn(atDB, x, transfer...))
+	r.tell("statements", r.orders, sqlOn(atDB, x, transferStatements...))
 	r.tell("commit", r.orders, command{"op": "commit", "xid": x})
 	r.ends(r.orders, x)
 	r.see("accounts: %s", r.money())
@@ -106,7 +106,7 @@ func (r *run) atCommit() {
 
 func (r *run) atRollback() {
 	x := r.begin(r.orders)
-	r.tell("statements", r.orders, sqlOn(atDB, x, transfer...))
+	r.tell("statements", r.orders, sqlOn(atDB, x, transferStatements...))
 	r.see("accounts before: %s", r.money())
 	r.tell("rollback", r.orders, command{"op": "rollback", "xid": x})
 	r.ends(r.orders, x)
@@ -136,10 +136,10 @@ func (r *run) atDirty() {
 	r.exec("DELETE FROM undo_log")
 }
 
-func (r *run) tries(c *client, n int) (x string) {
+func (r *run) tries(c *compatClient, n int) (x string) {
 	x = r.begin(c)
 	for range n {
-		c.Must(command{"op": "try", "xid": x, "name": action})
+		c.Must(command{"op": "try", "xid": x, "name": debitAction})
 	}
 	return x
 }
@@ -178,8 +178,8 @@ func (r *run) tccRefused() {
 
 func (r *run) atAndTCC() {
 	x := r.begin(r.orders)
-	r.tell("statement", r.orders, sqlOn(atDB, x, transfer[2]))
-	r.orders.Must(command{"op": "try", "xid": x, "name": action})
+	r.tell("statement", r.orders, sqlOn(atDB, x, transferStatements[2]))
+	r.orders.Must(command{"op": "try", "xid": x, "name": debitAction})
 	r.tell("commit", r.orders, command{"op": "commit", "xid": x})
 	r.events("calls", r.orders)
 	r.ends(r.orders, x)
@@ -214,8 +214,8 @@ func (r *run) xaCommit() {
 	}
 	r.orders.Must(command{"op": "xa", "name": xaDB, "url": url})
 	x := r.begin(r.orders)
-	r.tell("statements", r.orders, sqlOn(xaDB, x, transfer[0]))
-	r.tell("statements of a second branch", r.orders, sqlOn(xaDB, x, transfer[2]))
+	r.tell("statements", r.orders, sqlOn(xaDB, x, transferStatements[0]))
+	r.tell("statements of a second branch", r.orders, sqlOn(xaDB, x, transferStatements[2]))
 	r.see("branches prepared: %d", r.prepared(x))
 	r.tell("commit", r.orders, command{"op": "commit", "xid": x})
 	r.ends(r.orders, x)
@@ -226,8 +226,8 @@ func (r *run) xaCommit() {
 
 func (r *run) xaRollback() {
 	x := r.begin(r.orders)
-	r.tell("statements", r.orders, sqlOn(xaDB, x, transfer[0]))
-	r.tell("statements of a second branch", r.orders, sqlOn(xaDB, x, transfer[2]))
+	r.tell("statements", r.orders, sqlOn(xaDB, x, transferStatements[0]))
+	r.tell("statements of a second branch", r.orders, sqlOn(xaDB, x, transferStatements[2]))
 	r.tell("a branch whose statement fails", r.orders, sqlOn(xaDB, x, "UPDATE nowhere SET money = 1"))
 	r.tell("rollback", r.orders, command{"op": "rollback", "xid": x})
 	r.ends(r.orders, x)
@@ -245,13 +245,13 @@ func (r *run) sagaReport() {
 
 func (r *run) lockConflict() {
 	x := r.begin(r.orders)
-	r.tell("the holder's statement", r.orders, sqlOn(atDB, x, transfer[0]))
+	r.tell("the holder's statement", r.orders, sqlOn(atDB, x, transferStatements[0]))
 	other := r.begin(r.stock)
 	mark := r.stock.tap.mark()
-	r.tell("the other's statement", r.stock, sqlOn(atDB, other, transfer[0]))
+	r.tell("the other's statement", r.stock, sqlOn(atDB, other, transferStatements[0]))
 	r.see("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
 	mark = r.stock.tap.mark()
-	auto := sqlOn(atDB, other, transfer[0])
+	auto := sqlOn(atDB, other, transferStatements[0])
 	auto["autocommit"] = true
 	r.tell("the same in autocommit", r.stock, auto)
 	r.see("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
@@ -287,7 +287,7 @@ func (r *run) failFast() {
 // the rollback took.
 func (r *run) duringRollback() (took time.Duration) {
 	x := r.begin(r.orders)
-	r.orders.Must(sqlOn(atDB, x, transfer[0]))
+	r.orders.Must(sqlOn(atDB, x, transferStatements[0]))
 	release := r.holdUndo(x)
 	mark := r.orders.tap.mark()
 	began := time.Now()
@@ -296,7 +296,7 @@ func (r *run) duringRollback() (took time.Duration) {
 
 	other := r.begin(r.stock)
 	mark = r.stock.tap.mark()
-	r.tell("the other's statement", r.stock, sqlOn(atDB, other, transfer[0]))
+	r.tell("the other's statement", r.stock, sqlOn(atDB, other, transferStatements[0]))
 	r.see("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
 	r.tell("a registration with autoCommit=false", r.stock, r.register(other, `{"autoCommit":false}`))
 	r.tell("a registration with autoCommit=true", r.stock, r.register(other, `{"autoCommit":true}`))
@@ -316,7 +316,7 @@ func (r *run) timeout() {
 	var x string
 	for timeout := 4_000; ; timeout *= 4 { // a busy machine may need longer to register the branch
 		x = r.beginNamed(r.orders, "slow", timeout)
-		tried := r.orders.Do(command{"op": "try", "xid": x, "name": action})
+		tried := r.orders.Do(command{"op": "try", "xid": x, "name": debitAction})
 		if tried.Error == "" {
 			break
 		}
@@ -342,9 +342,9 @@ func (r *run) decided() {
 	x = r.begin(r.orders)
 	r.tell("a report of a branch that does not exist", r.orders, command{
 		"op": "branch", "xid": x, "branch": 42, "type": "AT", "resource": r.resource, "status": "PhaseOne_Failed"})
-	branch := r.orders.Must(command{"op": "try", "xid": x, "name": action}).Branch
+	branch := r.orders.Must(command{"op": "try", "xid": x, "name": debitAction}).Branch
 	r.tell("a report that phase one failed", r.orders, command{
-		"op": "branch", "xid": x, "branch": branch, "type": "TCC", "resource": action, "status": "PhaseOne_Failed"})
+		"op": "branch", "xid": x, "branch": branch, "type": "TCC", "resource": debitAction, "status": "PhaseOne_Failed"})
 	r.orders.Must(command{"op": "events"})
 	r.tell("rollback after that report", r.orders, command{"op": "rollback", "xid": x})
 	r.events("calls", r.orders)
@@ -397,7 +397,7 @@ func (r *run) template() {
 //
 // Old clients may stall until a request times out after 30 s. Their reader thread waits for a lock, which is held by
 // the thread that waits for the reply.
-func (r *run) reconnected(c *client, mark int) {
+func (r *run) reconnected(c *compatClient, mark int) {
 	r.t.Helper()
 	require.True(r.t, await(4*time.Minute, func() bool {
 		return c.Do(r.lockQuery("198.51.100.1:8091:42")).Error == "" &&
@@ -411,7 +411,7 @@ func (r *run) restart() {
 	r.orders.Must(command{"op": "commit", "xid": committed})
 	undecided := r.tries(r.orders, 1)
 	changed := r.begin(r.orders)
-	r.orders.Must(sqlOn(atDB, changed, transfer[0]))
+	r.orders.Must(sqlOn(atDB, changed, transferStatements[0]))
 	r.orders.Must(command{"op": "events"})
 
 	orders := r.orders.tap.mark()
@@ -436,7 +436,7 @@ func (r *run) restart() {
 
 // carried records, for each of the request types, the kinds of frame in which the client's requests and their results
 // were sent.
-func (r *run) carried(c *client, mark int, types ...protocol.TypeCode) {
+func (r *run) carried(c *compatClient, mark int, types ...protocol.TypeCode) {
 	for _, request := range types {
 		frames := map[protocol.TypeCode][]string{}
 		for _, s := range c.tap.since(mark) {
@@ -455,8 +455,8 @@ func (r *run) carried(c *client, mark int, types ...protocol.TypeCode) {
 	}
 }
 
-func (r *run) merged(batching coordinator) {
-	see := func(label string, c *client) {
+func (r *run) merged(batching compatCoordinator) {
+	see := func(label string, c *compatClient) {
 		mark := c.tap.mark()
 		x := r.tries(c, 2)
 		a := c.Do(command{"op": "commit", "xid": x})
@@ -473,7 +473,7 @@ func (r *run) merged(batching coordinator) {
 }
 
 // reconnect closes a client's connections, redirects it to the coordinator tc, and waits until it has connected again.
-func (r *run) reconnect(c *client, tc coordinator) {
+func (r *run) reconnect(c *compatClient, tc compatCoordinator) {
 	mark := c.tap.mark()
 	c.tap.LeadTo(tc.Address())
 	c.tap.HangUp()
@@ -483,10 +483,10 @@ func (r *run) reconnect(c *client, tc coordinator) {
 // fallback kills one process after another, and records which remaining process gets the phase-two requests for the
 // branches that the first process registered.
 func (r *run) fallback() {
-	clients := []*client{r.orders, r.second, r.distant, r.stock}
+	clients := []*compatClient{r.orders, r.second, r.distant, r.stock}
 	xids := []string{r.tries(r.orders, 1), r.tries(r.orders, 1), r.tries(r.orders, 1), r.tries(r.orders, 1)}
 	changed := r.begin(r.orders)
-	r.tell("an AT statement of the process", r.orders, sqlOn(atDB, changed, transfer[0]))
+	r.tell("an AT statement of the process", r.orders, sqlOn(atDB, changed, transferStatements[0]))
 	for i, x := range xids {
 		a := r.stock.Do(command{"op": "commit", "xid": x})
 		r.see("TCC commit, processes left %d: %s, ordered to: %s", len(clients)-i, told(a), orderedTo(x, 3*time.Second, clients...))
@@ -501,7 +501,7 @@ func (r *run) fallback() {
 }
 
 // killed kills a process, and returns when the coordinator has noticed.
-func (r *run) killed(c *client) {
+func (r *run) killed(c *compatClient) {
 	ours, ok := r.tc.(*testenv.Coordinator)
 	if !ok {
 		c.Kill()

@@ -1,6 +1,6 @@
 //go:build linux
 
-package compat
+package javatc
 
 import (
 	"flag"
@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/testing/leaks"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -25,8 +24,6 @@ var (
 	onlyFlag         = flag.String("only", "", "carry out, and compare or keep, only the steps whose name contains this")
 	rewrite          = flag.Bool("rewrite", false, "keep what is seen, and print test/compat/README.md anew")
 )
-
-func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // TestClients runs the scenario, and compares the clients' observations with the stored observations from which
 // test/compat/README.md is generated. It fails if a reply, an error code, a status, the order of calls, or the process

@@ -1,6 +1,6 @@
 //go:build linux
 
-package compat
+package javatc
 
 import (
 	"bytes"
@@ -22,9 +22,9 @@ func group(version string) string {
 	return "org.apache.seata"
 }
 
-// driver returns the Maven coordinates of MySQL's JDBC driver for a client version. The connection pool of 1.4.2 cannot
+// driverFor returns the Maven coordinates of MySQL's JDBC driver for a client version. The connection pool of 1.4.2 cannot
 // create XA connections with a newer driver.
-func driver(version string) (group, artifact, driverVersion string) {
+func driverFor(version string) (group, artifact, driverVersion string) {
 	if version == "1.4.2" {
 		return "mysql", "mysql-connector-java", "8.0.11"
 	}
@@ -37,7 +37,7 @@ func classpath(version string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	driverGroup, driverArtifact, driverVersion := driver(version)
+	driverGroup, driverArtifact, driverVersion := driverFor(version)
 	libraries, err := testenv.MavenClasspath([]byte(strings.NewReplacer(
 		"MYSQL_GROUP", driverGroup, "MYSQL_ARTIFACT", driverArtifact, "MYSQL_VERSION", driverVersion,
 		"GROUP", group(version), "VERSION", version).Replace(string(pom))))

@@ -16,8 +16,14 @@ import (
 // long enables the tests that take minutes with a Java coordinator.
 var long = flag.Bool("long", false, "also start further Java coordinators, and wait for the deletion of undo logs, which starts after three minutes")
 
+// moveFor makes the side-by-side tests move their clients many times, and kill coordinators during the moves.
+var moveFor = flag.Duration("move-for", 0, "move clients between the coordinators under load for this long, killing coordinators")
+
 // patience bounds every wait for something that must happen.
 const patience = 3 * time.Minute
+
+// sidePatience replaces patience in the side-by-side tests.
+const sidePatience = 4 * time.Minute
 
 // pollInterval is the time between two checks of a condition. Many scenarios poll at the same time.
 const pause = 100 * time.Millisecond
@@ -70,7 +76,7 @@ func TestTheSDKOnAJavaCoordinator(t *testing.T) {
 	})
 	if *long {
 		t.Run("a file store has all states", testJavaFileStore)
-		t.Run("a fleet", testFleet) // test/sidebyside tests a Java coordinator and ours in one registry
+		t.Run("a fleet", testFleet) // TestSideBySide tests a Java coordinator and ours in one registry
 	}
 }
 

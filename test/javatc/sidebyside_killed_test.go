@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"time"
@@ -33,9 +33,9 @@ func (w *world) reached(s *side) {
 	require.Eventually(w.t, func() bool {
 		x = s.service.Do(javapeer.Command{"op": "begin", "name": "are you there", "timeout": ample.Milliseconds()}).XID
 		return x != ""
-	}, patience, 100*time.Millisecond, "no transaction manager reaches %s", s.name)
+	}, sidePatience, 100*time.Millisecond, "no transaction manager reaches %s", s.name)
 	require.Eventually(w.t, func() bool { return s.add(x, 9, 1).Error == "" },
-		patience, 100*time.Millisecond, "no resource manager reaches %s", s.name)
+		sidePatience, 100*time.Millisecond, "no resource manager reaches %s", s.name)
 	require.Equal(w.t, "Rollbacked", s.decide(x, "rollback"))
 	w.settled(x)
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"context"
@@ -22,9 +22,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// load is a Go application that makes concurrent transfers through both coordinators, and records the reported outcome
+// transferLoad is a Go application that makes concurrent transfers through both coordinators, and records the reported outcome
 // of each.
-type load struct {
+type transferLoad struct {
 	w      *world
 	app    *client.Client
 	db     *sql.DB
@@ -37,7 +37,7 @@ type load struct {
 
 	mu sync.Mutex
 	// reported holds the outcome that the application got for each transfer.
-	told map[int64]outcome
+	told map[int64]transferOutcome
 	// phases holds the phase-two requests that the TCC action got for each transfer.
 	phases map[int64]map[string]bool
 	// reasons counts failed transfers by their error text, with the numbers removed.
@@ -47,10 +47,10 @@ type load struct {
 // transfer is the argument of the TCC action.
 type transfer struct{ ID int64 }
 
-type outcome uint8
+type transferOutcome uint8
 
 const (
-	unknown outcome = iota
+	unknown transferOutcome = iota
 	committed
 	rolledBack
 )
@@ -63,9 +63,9 @@ var errWanted = errors.New("the transfer is to be rolled back")
 // workersOfLoad is the number of concurrent transfers.
 const workersOfLoad = 8
 
-func (w *world) startLoad() *load {
+func (w *world) startLoad() *transferLoad {
 	w.t.Helper()
-	l := &load{w: w, stop: make(chan struct{}), told: make(map[int64]outcome), phases: make(map[int64]map[string]bool), reasons: make(map[string]int)}
+	l := &transferLoad{w: w, stop: make(chan struct{}), told: make(map[int64]transferOutcome), phases: make(map[int64]map[string]bool), reasons: make(map[string]int)}
 	w.loads++
 	l.number.Store(w.loads * 1_000_000)
 	var err error
@@ -78,7 +78,7 @@ func (w *world) startLoad() *load {
 	l.app, err = client.Open(w.t.Context(), cfg)
 	require.NoError(w.t, err)
 	w.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), sidePatience)
 		defer cancel()
 		assert.NoError(w.t, l.app.Close(ctx))
 	})
@@ -102,7 +102,7 @@ func (w *world) startLoad() *load {
 	return l
 }
 
-func (l *load) note(id int64, phase string) {
+func (l *transferLoad) note(id int64, phase string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.phases[id] == nil {
@@ -111,7 +111,7 @@ func (l *load) note(id int64, phase string) {
 	l.phases[id][phase] = true
 }
 
-func (l *load) work() {
+func (l *transferLoad) work() {
 	for {
 		select {
 		case <-l.stop:
@@ -130,7 +130,7 @@ func (l *load) work() {
 
 // transfer moves money between two accounts, with one branch for each, and records it in the ledger. One in four
 // transfers is rolled back, and one in forty is left to time out.
-func (l *load) transfer(id int64) outcome {
+func (l *transferLoad) transfer(id int64) transferOutcome {
 	payer := 100 + rand.IntN(100)
 	payee := 100 + rand.IntN(100)
 	if payer == payee {
@@ -183,13 +183,13 @@ func (l *load) transfer(id int64) outcome {
 }
 
 // awaitCommits waits until the given number of further transfers have committed.
-func (l *load) goesOn(more int) {
+func (l *transferLoad) goesOn(more int) {
 	l.w.t.Helper()
 	before := l.count(committed)
-	require.Eventually(l.w.t, func() bool { return l.count(committed) >= before+more }, patience, 20*time.Millisecond, "the load stands still")
+	require.Eventually(l.w.t, func() bool { return l.count(committed) >= before+more }, sidePatience, 20*time.Millisecond, "the load stands still")
 }
 
-func (l *load) count(of outcome) (n int) {
+func (l *transferLoad) count(of transferOutcome) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, told := range l.told {
@@ -200,7 +200,7 @@ func (l *load) count(of outcome) (n int) {
 	return n
 }
 
-func (l *load) end() {
+func (l *transferLoad) end() {
 	select {
 	case <-l.stop:
 	default:
@@ -216,19 +216,19 @@ func (w *world) drained() {
 	require.Eventually(w.t, func() bool {
 		return w.number(w.store, "SELECT COUNT(*) FROM global_table WHERE status=1") == 0 &&
 			w.number(w.store, "SELECT COUNT(*) FROM branch_table") == 0
-	}, 2*patience, 100*time.Millisecond, "the coordinators do not drain")
+	}, 2*sidePatience, 100*time.Millisecond, "the coordinators do not drain")
 }
 
 // check stops the load, and compares the data with the outcomes that the application got. Every transfer must be
 // applied completely or not at all.
-func (l *load) check() {
+func (l *transferLoad) check() {
 	w := l.w
 	w.t.Helper()
 	l.end()
 	w.drained()
 	require.Eventually(w.t, func() bool {
 		return w.number(w.store, "SELECT COUNT(*) FROM lock_table") == 0 && w.number(w.books, "SELECT COUNT(*) FROM undo_log WHERE log_status=0") == 0
-	}, patience, 100*time.Millisecond, "locks or undo logs are left")
+	}, sidePatience, 100*time.Millisecond, "locks or undo logs are left")
 	w.t.Logf("%d committed, %d rolled back, %d unknown", l.count(committed), l.count(rolledBack), l.count(unknown))
 
 	want := make(map[int64]int64)

@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"database/sql"
@@ -33,7 +33,7 @@ func (w *world) waiting(n int) {
 	require.Eventually(w.t, func() bool {
 		waits, err := testenv.LockWaits(w.t.Context(), w.store)
 		return err == nil && waits >= n
-	}, patience, 10*time.Millisecond, "nobody waits")
+	}, sidePatience, 10*time.Millisecond, "nobody waits")
 }
 
 // lateBranch provokes a race: Java finds a transaction open, and registers a branch after our coordinator has ended the
@@ -52,7 +52,7 @@ func (w *world) lateBranch(java, ours *side) {
 		require.NoError(w.t, tx.Rollback())
 		if refused := (<-registered).Error; refused != "" { // the branch's rollback may overtake its local commit
 			late := regexp.MustCompile("registered a branch after its transaction's end.* xid=" + regexp.QuoteMeta(x))
-			require.Eventually(w.t, func() bool { return late.MatchString(w.ours.Log()) }, patience, 20*time.Millisecond,
+			require.Eventually(w.t, func() bool { return late.MatchString(w.ours.Log()) }, sidePatience, 20*time.Millisecond,
 				"Java has not registered it: %s", refused)
 		}
 		w.settled(x)
@@ -95,7 +95,7 @@ func (w *world) overtaken(java, ours *side) {
 		require.Contains(w.t, []int64{0, 1}, change)
 		if w.money(8)-other != change {
 			named := regexp.MustCompile("another coordinator (overwrote a decision|removed a transaction that had timed out).* xid=" + x)
-			require.Eventually(w.t, func() bool { return named.MatchString(w.ours.Log()) }, patience, 20*time.Millisecond,
+			require.Eventually(w.t, func() bool { return named.MatchString(w.ours.Log()) }, sidePatience, 20*time.Millisecond,
 				"half of the transaction is there, and the log does not name it")
 		}
 	})

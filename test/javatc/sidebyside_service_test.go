@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"context"
@@ -47,11 +47,11 @@ func (w *world) startGo(address string) service {
 	s := &goService{w: w, address: address}
 	var err error
 	s.app, err = client.Open(w.t.Context(), client.Config{
-		Addresses: []string{address}, ApplicationID: application, RMTimeout: patience, Logger: slog.New(slog.DiscardHandler),
+		Addresses: []string{address}, ApplicationID: shopApplication, RMTimeout: sidePatience, Logger: slog.New(slog.DiscardHandler),
 	})
 	require.NoError(w.t, err)
 	w.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), sidePatience)
 		defer cancel()
 		assert.NoError(w.t, s.app.Close(ctx))
 	})
@@ -107,10 +107,10 @@ func (s *goService) ask(request protocol.Message) (protocol.Message, error) {
 	}
 	c := rpc.New(conn, rpc.Options{})
 	defer func() { c.Close(nil); c.Wait() }()
-	ctx, cancel := context.WithTimeout(s.w.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.w.t.Context(), sidePatience)
 	defer cancel()
 	if _, err := c.Call(ctx, &protocol.RegisterTM{Identity: protocol.Identity{
-		Version: protocol.SeataVersion, ApplicationID: application, Group: "default_tx_group",
+		Version: protocol.SeataVersion, ApplicationID: shopApplication, Group: "default_tx_group",
 	}}, nil); err != nil {
 		return nil, err
 	}
@@ -180,7 +180,7 @@ func (w *world) startJava(address string) service {
 	classpath, err := javaClient()
 	require.NoError(w.t, err, "build the Java client")
 	p := javapeer.Launch(w.t, javapeer.Program{
-		Classpath: classpath, Main: "qiao.Peer", Args: []string{application},
+		Classpath: classpath, Main: "qiao.Peer", Args: []string{shopApplication},
 		Options: []string{"-Dclient.rm.lock.retryTimes=2", "-Dservice.default.grouplist=" + address},
 	})
 	p.Must(javapeer.Command{"op": "datasource", "name": source, "url": w.booksURL})
@@ -202,9 +202,9 @@ type side struct {
 }
 
 const (
-	application = "shop"
-	source      = "books"
-	action      = "hold"
+	shopApplication = "shop"
+	source          = "books"
+	action          = "hold"
 )
 
 // must runs a command that has to succeed.

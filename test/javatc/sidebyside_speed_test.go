@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"flag"
@@ -32,7 +32,7 @@ type contender struct {
 // same server. The server syncs to disk as it does by default: the SQL databases at each commit, and Redis every
 // second.
 //
-//	go test ./test/sidebyside -run '^$' -bench Stores -benchtime 1x -timeout 1h
+//	go test ./test/javatc -run '^$' -bench Stores -benchtime 1x -timeout 1h
 func BenchmarkStores(b *testing.B) {
 	for _, store := range []struct {
 		name  string

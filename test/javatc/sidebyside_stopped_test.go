@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"github.com/stretchr/testify/require"

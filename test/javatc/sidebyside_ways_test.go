@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ import (
 func TestSideBySide(t *testing.T) {
 	t.Parallel()
 	servers := testenv.MySQLServers()
-	if *long == 0 {
+	if *moveFor == 0 {
 		servers = servers[:1] // the package sqldb tests the SQL on both servers
 	}
 	for _, server := range servers {
@@ -29,8 +29,8 @@ func TestSideBySide(t *testing.T) {
 			w.overtaken(java, ours)
 			w.oursKilled(java, ours)
 			w.javaKilled(java, ours)
-			if *long > 0 {
-				w.everyMove(*long)
+			if *moveFor > 0 {
+				w.everyMove(*moveFor)
 			}
 		})
 	}
@@ -44,13 +44,13 @@ func TestSideBySideOnPostgreSQL(t *testing.T) {
 	w := newWorld(t, testenv.PostgreSQL(t), testenv.MariaDB(t), testenv.Etcd(t).Endpoint())
 	w.java.Restart()
 	java, ours := w.together(w.startGo)
-	if *long > 0 {
+	if *moveFor > 0 {
 		w.oursKilled(java, ours)
 		w.overtaken(java, ours)
 	}
 	w.rolling("Java leaves", w.java.Stop)
-	if *long > 0 {
-		w.everyMove(*long)
+	if *moveFor > 0 {
+		w.everyMove(*moveFor)
 	}
 }
 

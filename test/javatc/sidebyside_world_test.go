@@ -1,6 +1,6 @@
 //go:build linux
 
-package sidebyside
+package javatc
 
 import (
 	"database/sql"
@@ -147,7 +147,7 @@ func (w *world) settled(x string) {
 		return w.number(w.books, "SELECT COUNT(*) FROM undo_log WHERE log_status=0 AND xid=?", x) == 0 &&
 			w.number(w.store, "SELECT COUNT(*) FROM branch_table WHERE xid=?", x) == 0 &&
 			w.number(w.store, "SELECT COUNT(*) FROM lock_table WHERE xid=?", x) == 0
-	}, patience, 20*time.Millisecond, "%s does not settle", x)
+	}, sidePatience, 20*time.Millisecond, "%s does not settle", x)
 }
 
 // expire moves the deadline of an open transaction to now. If the transaction had begun with a short timeout instead,

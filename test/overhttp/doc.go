@@ -1,2 +1,3 @@
-// Package overhttp tests transactions over HTTP against real servers, as a service in another language sees them.
+// Package overhttp is empty. It exists because packages keep their import paths (see docs/packages.md). Its tests are
+// the files test/system/http_*.
 package overhttp

@@ -1,3 +1,3 @@
-// Package receipts tests that real servers, on every store, compare the receipt in a commit request with the
-// transaction's branches. A receipt lists the work that the initiator of the transaction knows of; see tm/DESIGN.md.
+// Package receipts is empty. It exists because packages keep their import paths (see docs/packages.md). Its tests are
+// the files test/system/receipts_*.
 package receipts

@@ -1,2 +1,3 @@
-// Package starter tests the Spring Boot starter in the directory java against the coordinator and the Go SDK.
+// Package starter is empty. It exists because packages keep their import paths (see docs/packages.md). Its tests are
+// the files test/javaclient/starter_*.
 package starter

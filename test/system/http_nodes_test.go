@@ -1,6 +1,6 @@
 //go:build unix
 
-package overhttp
+package system
 
 import (
 	"fmt"

@@ -1,6 +1,6 @@
 //go:build unix
 
-package receipts
+package system
 
 import (
 	"crypto/rand"
@@ -20,13 +20,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-func TestCluster(t *testing.T) {
+func TestReceiptsInACluster(t *testing.T) {
 	t.Parallel()
 	leader, followers := testenv.QiaoCluster(t).Leader()
 	testNodes(t, append(followers, leader)...)
 }
 
-func TestSharedStores(t *testing.T) {
+func TestReceiptsInSharedStores(t *testing.T) {
 	t.Parallel()
 	for name, store := range map[string]func(*testing.T) []string{
 		"MySQL":      func(t *testing.T) []string { return testenv.StoreFlags(t, testenv.MySQL(t)) },

@@ -1,7 +1,7 @@
-// Package registries_test has the tests that import every registry. If they were in client/naming, "go mod tidy" would
-// resolve etcd's dependencies for every user of the SDK. That fails in a module that also depends on seata-go or
-// Sentinel.
-package registries_test
+package system
+
+// This test imports every registry. In client/naming it would make go mod tidy resolve etcd's dependencies for every
+// user of the SDK, which fails in a module that also uses seata-go or Sentinel.
 
 import (
 	"context"
