@@ -6,14 +6,19 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
+// heavyAdapters lists the adapter modules that make test leaves to make integration. Each is a thin layer over a large
+// framework, and together those frameworks are a quarter of the code that make test would otherwise compile.
+var heavyAdapters = []string{"client/dubbo", "client/dubbomq", "client/gin", "client/naming/xds", "client/rocketmq"}
+
 // testUnit implements make test. It runs the equivalent of go test ./... in the root module and in the modules under
-// client/. Integration tests are disabled, so only a Go toolchain is needed.
+// client/, except for heavyAdapters. Integration tests are disabled, so only a Go toolchain is needed.
 func testUnit(ctx context.Context, r *report, _ []string) error {
 	modules, err := findModules()
 	if err != nil {
@@ -31,18 +36,20 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 	var others sync.WaitGroup
 	defer others.Wait()
 	others.Go(func() {
-		var left []string
-		for _, m := range longestFirst(modules[1:]) {
-			if strings.HasPrefix(m, "client/") {
+		for _, m := range modules[1:] {
+			if inFirstTier(m) {
 				testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, environment: environment})
-			} else {
-				left = append(left, m)
 			}
 		}
-		r.notRun("make integration also tests the modules " + strings.Join(left, ", "))
 	})
+	r.notRunOf("NOT RUN: the modules %s: make integration tests them", slices.DeleteFunc(slices.Clone(modules[1:]), inFirstTier))
 	testRoot(ctx, r, tests{module: ".", packages: packages, environment: environment}, 2)
 	return nil
+}
+
+// inFirstTier reports whether make test covers a nested module.
+func inFirstTier(module string) bool {
+	return strings.HasPrefix(module, "client/") && !slices.Contains(heavyAdapters, module)
 }
 
 // testRoot runs go test on NumCPU+extra packages in parallel. It uses more packages than CPUs because tests spend most
