@@ -69,14 +69,14 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-11s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## build bin/qiao
-	go build -trimpath -o bin/qiao ./cmd/qiao
+	go build -o bin/qiao ./cmd/qiao
 
 demo: ## place thousands of orders across four services while processes crash, and end with "consistent: yes"; DEMO='--orders 500' passes options
 ifneq (,$(findstring mysql,$(DEMO))) # MySQL needs the full program, which supports all databases
-	@script/aloud -trimpath -o bin/qiao ./cmd/qiao
+	@script/aloud -o bin/qiao ./cmd/qiao
 	bin/qiao demo $(DEMO)
 else
-	@script/aloud -trimpath -tags qiao_no_mysql_parser -o bin/qiao-demo ./script/demo
+	@script/aloud -o bin/qiao-demo ./script/demo
 	bin/qiao-demo $(DEMO)
 endif
 
@@ -209,7 +209,7 @@ upgrade: ## upgrade a three-node cluster and a single server to this code under 
 
 promise: ## check compatibility by running each release's black-box tests, examples and samples against this code; PROMISE='--release 684ec48 --package tm' runs a subset
 	@script/ensure-test-servers >&2
-	@go run -trimpath ./script/promise $(PROMISE)
+	@go run ./script/promise $(PROMISE)
 
 bench: build ## measure the server's speed with 1, 64 and 256 callers, compared with the best that this machine can do; BENCH='--duration 30s' passes options
 	@script/bench $(BENCH)

@@ -25,7 +25,7 @@ func TestDemo(t *testing.T) {
 }
 
 // A program that imports datasource/at without datasource, as the demo does, must still be able to open MySQL. Only the
-// build tag that "make demo" sets leaves out the MySQL parser.
+// build tag qiao_no_mysql_parser leaves out the MySQL parser.
 func TestTheParserOfMySQLIsLinkedUnlessLeftOut(t *testing.T) {
 	const parser = "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"
 	linked := func(tags string) []string {

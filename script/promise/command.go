@@ -15,8 +15,7 @@ import (
 func command(ctx context.Context, dir, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
-	// With -trimpath, the temporary trees share the build cache with the working tree.
-	cmd.Env = append(cmd.Environ(), "GOFLAGS=-trimpath -buildvcs=false "+os.Getenv("GOFLAGS"))
+	cmd.Env = append(cmd.Environ(), "GOFLAGS=-buildvcs=false "+os.Getenv("GOFLAGS"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	return cmd

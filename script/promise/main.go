@@ -57,7 +57,7 @@ func main() {
 	pflag.IntVar(&o.jobs, "jobs", runtime.NumCPU()+2, "how many packages run at once")
 	pflag.BoolVar(&o.changedOnly, "changed-only", false, "leave out the tests that the working tree has unchanged, which make integration runs")
 	pflag.BoolVar(&o.compileOnly, "compile-only", false, "compile the tests without running them")
-	pflag.BoolVar(&o.keep, "keep", false, "keep the temporary trees, to repeat a test there with go test")
+	pflag.BoolVar(&o.keep, "keep", false, "keep the temporary trees until the next run, to repeat a test there with go test")
 	pflag.BoolVar(&o.json, "json", false, "print a line of JSON for each package, then one for each release")
 	pflag.Usage = func() { fmt.Fprint(os.Stderr, usage, pflag.CommandLine.FlagUsages()) }
 	pflag.Parse()
@@ -75,10 +75,11 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
-	scratch, err := os.MkdirTemp("", "qiao-promise-")
+	scratch, unlock, err := claimTrees()
 	if err != nil {
 		return err
 	}
+	defer unlock()
 	if o.keep {
 		log.Print("the trees are in ", scratch)
 	} else {
@@ -110,6 +111,32 @@ func run(ctx context.Context, o options) error {
 		return errors.New("results differ from what is expected: CONTRIBUTING.md says what to do")
 	}
 	return nil
+}
+
+// claimTrees returns an empty directory for the releases' trees, and locks it until unlock is called. The path is the
+// same in every run, because Go's cache keys contain the directory of a package.
+func claimTrees() (dir string, unlock func(), err error) {
+	dir, err = filepath.Abs(".cache/promise/trees")
+	if err != nil {
+		return "", nil, err
+	}
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+		return "", nil, err
+	}
+	lock, err := os.Create(dir + ".lock")
+	if err != nil {
+		return "", nil, err
+	}
+	unlock = func() { _ = lock.Close() } // the file has no content to lose
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		unlock()
+		return "", nil, fmt.Errorf("lock %s (wait for the other make promise in this clone to end): %w", dir, err)
+	}
+	if err := os.RemoveAll(dir); err != nil {
+		unlock()
+		return "", nil, err
+	}
+	return dir, unlock, nil
 }
 
 // prepare builds the tree of each selected release below scratch, and returns the releases newest first.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -146,6 +147,7 @@ func inRepository(t *testing.T) {
 		"a/new_test.go":         "the present tests are not compiled",
 		"b/b.go":                "package b",
 		"samples/s/s.go":        "package s",
+		".gitignore":            "/.cache/",
 		"docs/packages.md":      "\n## Supported packages\n`a`, `b`",
 
 		"test/upgrade/testdata/releases/v1/offers.txt": "",
@@ -158,7 +160,10 @@ func inRepository(t *testing.T) {
 
 func TestOldTestsRunAgainstThePresentCode(t *testing.T) {
 	inRepository(t)
-	releases, err := prepare(t.Context(), t.TempDir(), options{})
+	trees, unlock, err := claimTrees()
+	require.NoError(t, err)
+	defer unlock()
+	releases, err := prepare(t.Context(), trees, options{})
 	require.NoError(t, err)
 	var out strings.Builder
 	releases[0].Suites = slices.DeleteFunc(releases[0].Suites, (*suite).isComparison)
@@ -171,6 +176,22 @@ func TestOldTestsRunAgainstThePresentCode(t *testing.T) {
      2  left out: white-box
      1  reworded messages
 `)
+}
+
+func TestTreesKeepTheirDirectory(t *testing.T) {
+	t.Chdir(t.TempDir())
+	first, unlock, err := claimTrees()
+	require.NoError(t, err)
+	require.NoError(t, write(first, "v1/stale.go", nil))
+	_, _, err = claimTrees()
+	require.ErrorContains(t, err, "the other make promise")
+	unlock()
+
+	second, unlock, err := claimTrees()
+	require.NoError(t, err)
+	defer unlock()
+	assert.Equal(t, first, second)
+	assert.NoDirExists(t, filepath.Join(second, "v1"))
 }
 
 func TestFilters(t *testing.T) {

@@ -174,7 +174,7 @@ func applyPatch(ctx context.Context, tree, file string) error {
 		return err
 	}
 	cmd := command(ctx, tree, "git", "apply")
-	cmd.Env = append(cmd.Env, "GIT_CEILING_DIRECTORIES="+filepath.Dir(tree)) // in case TMPDIR is in a repository
+	cmd.Env = append(cmd.Env, "GIT_CEILING_DIRECTORIES="+filepath.Dir(tree)) // do not find the clone that contains the tree
 	cmd.Stdin = bytes.NewReader(patch)
 	_, err = output(cmd)
 	return err

@@ -32,7 +32,7 @@ func TestAProjectUsesTheStarter(t *testing.T) {
 	}
 	repository := taggedCopy(t)
 	qiao := filepath.Join(t.TempDir(), "qiao")
-	succeed(t, repository, "go", "build", "-trimpath", "-o", qiao, "./cmd/qiao")
+	succeed(t, repository, "go", "build", "-o", qiao, "./cmd/qiao")
 	t.Run("from the clone", func(t *testing.T) {
 		mvn := mavenWithoutQiao(t)
 		mvn(repository, "install")

@@ -172,7 +172,7 @@ const integration = testenv.IntegrationVariable + "=1"
 // never modified. The original binary is kept too, so that the next go build can skip linking if nothing has changed.
 func buildProgram(ctx context.Context, r *report) (environment []string, text string, err error) {
 	built := filepath.Join(r.dir+"-program", "qiao")
-	text, err = output(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", built, "./cmd/qiao")
+	text, err = output(ctx, "go", "build", "-buildvcs=false", "-o", built, "./cmd/qiao")
 	if err != nil {
 		return nil, text, err
 	}

@@ -58,6 +58,8 @@ func newReader(t *testing.T) *reader {
 	require.NoError(t, err)
 	dir := t.TempDir()
 	require.NoError(t, os.Symlink(tree, filepath.Join(dir, "qiao")))
+	// Go's cache keys contain a package's directory, so a replace directive that names the link would compile Qiao again.
+	realPath := "='" + tree + "'"
 	coordinator := testenv.FreeAddress(t)
 	west := testenv.FreeAddress(t)
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "QIAO_") })
@@ -65,7 +67,7 @@ func newReader(t *testing.T) *reader {
 		t:       t,
 		dir:     dir,
 		env:     append(env, "GOWORK=off", "QIAO_LISTEN="+coordinator, "QIAO_SERVER="+coordinator),
-		ports:   strings.NewReplacer("127.0.0.1:8091", coordinator, "127.0.0.1:8082", west),
+		ports:   strings.NewReplacer("127.0.0.1:8091", coordinator, "127.0.0.1:8082", west, "=../qiao", realPath),
 		servers: map[string]string{"./qiao server --data qiao-data\n": coordinator, "go run ./west\n": west},
 	}
 }

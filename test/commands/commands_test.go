@@ -106,9 +106,10 @@ func buildProgram(t *testing.T, commit string) string {
 	if commit == "" {
 		return testenv.QiaoProgram(t)
 	}
-	tree := t.TempDir()
-	require.NoError(t, supported.Extract(t.Context(), root, commit, tree))
-	out, err := exec.CommandContext(t.Context(), "go", "-C", tree, "build", "-trimpath", "./cmd/qiao").CombinedOutput()
+	tree, err := supported.Checkout(t.Context(), root, commit)
+	require.NoError(t, err)
+	program := filepath.Join(t.TempDir(), "qiao")
+	out, err := exec.CommandContext(t.Context(), "go", "-C", tree, "build", "-buildvcs=false", "-o", program, "./cmd/qiao").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	return filepath.Join(tree, "qiao")
+	return program
 }

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"maps"
@@ -81,16 +82,24 @@ func buildService(t *testing.T, commit string) string {
 		require.NoError(t, err)
 		return self
 	}
-	tree := t.TempDir()
-	require.NoError(t, supported.Extract(t.Context(), "../..", commit, tree))
+	tree, err := supported.Checkout(t.Context(), "../..", commit)
+	require.NoError(t, err)
 	source, err := os.ReadFile("service_test.go")
 	require.NoError(t, err)
 	source = append(source, "func TestNoRegressions(t *testing.T) { serve(t) }\n"...)
-	require.NoError(t, os.WriteFile(filepath.Join(tree, "service_test.go"), source, 0o600))
-	build := exec.CommandContext(t.Context(), "go", "-C", tree, "test", "-c", "-trimpath", "-vet=off", "-o", "service.test", "service_test.go")
+	// An overlay adds the service to the commit's tree, which is shared and must not be written to.
+	dir := t.TempDir()
+	sourceFile := filepath.Join(dir, "service_test.go")
+	require.NoError(t, os.WriteFile(sourceFile, source, 0o600))
+	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {"service_test.go": sourceFile}})
+	require.NoError(t, err)
+	overlayFile := filepath.Join(dir, "overlay.json")
+	require.NoError(t, os.WriteFile(overlayFile, overlay, 0o600))
+	program := filepath.Join(dir, "service.test")
+	build := exec.CommandContext(t.Context(), "go", "-C", tree, "test", "-c", "-vet=off", "-overlay", overlayFile, "-o", program, "service_test.go")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	return filepath.Join(tree, "service.test")
+	return program
 }
 
 // regressions runs the same workloads with both versions, and describes the cases that pass only with the older

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/child"
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
 // upgradeAll tests an upgrade under load from the version o.from to the current binary. It first upgrades a cluster,
@@ -41,22 +42,14 @@ func buildCommit(ctx context.Context, commit, dir string) (program string, err e
 	if info, err := os.Stat(commit); err == nil && !info.IsDir() {
 		return commit, nil
 	}
-	source := filepath.Join(dir, "source")
+	tree, err := supported.Checkout(ctx, ".", commit)
+	if err != nil {
+		return "", err
+	}
 	program = filepath.Join(dir, "qiao-"+commit)
-	for _, step := range []struct {
-		in      string
-		command []string
-		remedy  string
-	}{
-		{"", []string{"git", "worktree", "add", "--detach", source, commit}, "; a shallow clone lacks it: run git fetch --unshallow"},
-		{source, []string{"go", "build", "-o", program, "./cmd/qiao"}, ""},
-		{"", []string{"git", "worktree", "remove", "--force", source}, ""},
-	} {
-		cmd := exec.CommandContext(ctx, step.command[0], step.command[1:]...)
-		cmd.Dir = step.in
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("build commit %s: %v: %w%s\n%s", commit, step.command, err, step.remedy, out)
-		}
+	out, err := exec.CommandContext(ctx, "go", "-C", tree, "build", "-buildvcs=false", "-o", program, "./cmd/qiao").CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("build commit %s: %w\n%s", commit, err, out)
 	}
 	return program, nil
 }

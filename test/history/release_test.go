@@ -24,16 +24,17 @@ func buildRelease(t *testing.T) programs {
 	if *release == "" {
 		return programs{}
 	}
-	tree := t.TempDir()
-	require.NoError(t, supported.Extract(t.Context(), "../..", *release, tree))
+	tree, err := supported.Checkout(t.Context(), "../..", *release)
+	require.NoError(t, err)
+	built := programs{filepath.Join(t.TempDir(), "qiao"), filepath.Join(t.TempDir(), "history.test")}
 	for _, command := range [][]string{
-		{"go", "-C", tree, "build", "-trimpath", "./cmd/qiao"},
-		{"go", "-C", tree, "test", "-c", "-trimpath", "-vet=off", "./test/history"},
+		{"go", "-C", tree, "build", "-buildvcs=false", "-o", built.coordinator, "./cmd/qiao"},
+		{"go", "-C", tree, "test", "-c", "-vet=off", "-o", built.service, "./test/history"},
 	} {
 		out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput()
 		require.NoError(t, err, "%s\n%s", command, out)
 	}
-	return programs{filepath.Join(tree, "qiao"), filepath.Join(tree, "history.test")}
+	return built
 }
 
 // upgradeFrom calls start so that it launches the coordinators of an older release. When such a coordinator is killed,

@@ -2,10 +2,8 @@
 package supported
 
 import (
-	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -49,21 +47,6 @@ func Releases(root string) (commits []string, err error) {
 		commits = append(commits, entry.Name())
 	}
 	return commits, err
-}
-
-// Extract writes the files of a commit of the repository at root into the directory tree.
-func Extract(ctx context.Context, root, commit, tree string) error {
-	archive := filepath.Join(tree, "tree.tar")
-	commands := [][]string{
-		{"git", "-C", root, "archive", "--output", archive, commit},
-		{"tar", "-C", tree, "-xf", archive},
-	}
-	for _, command := range commands {
-		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
-			return fmt.Errorf("extract %s (a shallow clone needs git fetch --unshallow): %w\n%s", commit, err, out)
-		}
-	}
-	return os.Remove(archive)
 }
 
 // ModuleOf returns the directory of the module that contains dir. Both are relative to root.
