@@ -2,7 +2,8 @@
 
 // Suites is the test runner behind make changed, make test, make integration, make race, make lint and make flaky. It
 // starts the database servers that the tests share, runs the static checks and go test, and prints progress. It ends
-// with a summary of the failures, with a command that reproduces each failed test.
+// with a summary of the failures, with a command that reproduces each failed test. gotestsum extracts
+// the output of the failed tests (failures.go).
 //
 // Start reading at run in main.go, which maps each subcommand to a function. The type tests (tests.go) describes one
 // invocation of go test, and the type report (report.go) collects the results.

@@ -34,26 +34,23 @@ type report struct {
 	mu  sync.Mutex
 	out io.Writer
 	// spoke is the time at which the last line was printed.
-	spoke                   time.Time
-	steps                   map[string]bool   // running steps, by name
-	suites                  map[string]*suite // running packages, by import path
-	builds                  map[string]string // compiler output, by import path
-	passed, failed, skipped int
-	integration             int // tests skipped because they need make integration
-	remembered              int // packages whose results came from go test's cache
-	failures                []failure
-	took                    []timing
-	used                    consumption
-	timeline                []string
-	left                    []string // summary lines about checks and tests that did not run
+	spoke    time.Time
+	steps    map[string]bool            // running steps, by name
+	packages map[string]*runningPackage // by import path
+
+	passed, skipped  int
+	integrationSkips int // tests skipped because they need make integration
+	cachedPackages   int // packages whose results came from go test's cache
+	failures         []failure
+	failureOutput    []string // output of failed steps and go test invocations
+	durations        []timing // of top-level tests
+	cpu              consumption
+	timeline         []string
+	notRunLines      []string // summary lines about checks and tests that did not run
 }
 
-// failure describes a failed test or step for the summary. repeat is the command that reproduces the failure, and text
-// is an excerpt of the output.
-type failure struct {
-	name, repeat, text string
-	log                string // path of the full log; may be empty
-}
+// failure names a failed test or step. rerun is the command that reproduces a test's failure.
+type failure struct{ name, rerun string }
 
 type timing struct {
 	name    string
@@ -72,7 +69,7 @@ func newReport(out io.Writer, verb string) (*report, error) {
 	}
 	r := &report{
 		dir: dir, began: time.Now(), ended: make(chan struct{}), out: out, spoke: time.Now(),
-		steps: map[string]bool{}, suites: map[string]*suite{}, builds: map[string]string{}, used: consumption{},
+		steps: map[string]bool{}, packages: map[string]*runningPackage{}, cpu: consumption{},
 	}
 	root, err := os.Getwd()
 	if err != nil {
@@ -97,10 +94,6 @@ func empty(dir string) error {
 
 func (r *report) path(name string) string { return filepath.Join(r.dir, name) }
 
-func (r *report) logName(pkg string) string {
-	return r.path(strings.ReplaceAll(shortName(pkg), "/", ".") + ".log")
-}
-
 // say prints a line. The caller must hold r.mu.
 func (r *report) say(format string, args ...any) {
 	r.spoke = time.Now()
@@ -119,13 +112,13 @@ func (r *report) keepTalking(root string) {
 		case <-ticker.C:
 		}
 		r.mu.Lock()
-		r.used.look(root)
+		r.cpu.look(root)
 		if time.Since(r.spoke) >= silence {
 			work := slices.Sorted(maps.Keys(r.steps))
-			for _, pkg := range slices.Sorted(maps.Keys(r.suites)) {
+			for _, pkg := range slices.Sorted(maps.Keys(r.packages)) {
 				work = append(work, shortName(pkg))
 			}
-			r.say("... %s, %d passed, %d failed; at work: %s", time.Since(r.began).Round(time.Second), r.passed, r.failed, strings.Join(work, ", "))
+			r.say("... %s, %d passed, %d failed; at work: %s", time.Since(r.began).Round(time.Second), r.passed, len(r.failures), strings.Join(work, ", "))
 		}
 		r.mu.Unlock()
 	}
@@ -142,7 +135,7 @@ func (r *report) step(name string, run func() (output string, err error)) {
 	defer r.mu.Unlock()
 	seconds := time.Since(began).Seconds()
 	if err != nil {
-		r.fail(failure{name: name, text: strings.TrimSpace(text + "\n" + err.Error())}, seconds)
+		r.failStep(name, strings.TrimSpace(text+"\n"+err.Error()), seconds)
 		return
 	}
 	r.passed++
@@ -163,23 +156,28 @@ func (r *report) begin(name string) (end func()) {
 
 // fail records a failure. The caller must hold r.mu.
 func (r *report) fail(f failure, seconds float64) {
-	r.failed++
 	r.failures = append(r.failures, f)
 	r.say("--- FAIL: %s (%.1fs)", f.name, seconds)
+}
+
+// failStep records a failure that is not a test's, together with its output. The caller must hold r.mu.
+func (r *report) failStep(name, text string, seconds float64) {
+	r.fail(failure{name: name}, seconds)
+	r.failureOutput = append(r.failureOutput, "=== FAIL: "+name+"\n"+text)
 }
 
 // broken records as a failure that a command could not be run to completion.
 func (r *report) broken(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.fail(failure{name: name, text: err.Error()}, 0)
+	r.failStep(name, err.Error(), 0)
 }
 
 // notRun adds a line to the summary that says which check or test was skipped, and why.
 func (r *report) notRun(line string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.left = append(r.left, line)
+	r.notRunLines = append(r.notRunLines, line)
 }
 
 // notRunOf is like notRun, but replaces the %s in format with a list of names. It does nothing if the list is empty.
@@ -193,7 +191,7 @@ func (r *report) notRunOf(format string, names []string) {
 func (r *report) hasFailed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.failed > 0
+	return len(r.failures) > 0
 }
 
 // close prints the summary, and returns errFailed if anything failed. err is the error that ended the run early, if
@@ -203,33 +201,29 @@ func (r *report) close(err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
-		r.fail(failure{name: "the run", text: err.Error()}, time.Since(r.began).Seconds())
+		r.failStep("the run", err.Error(), time.Since(r.began).Seconds())
 	}
 	r.sayTimes()
 	r.sayLeft()
 	r.sayRemembered()
 	r.sayFailures() // last, because a long log may be truncated to its tail
 	r.say("\nafter %s:", time.Since(r.began).Round(time.Second))
-	r.say("%d passed, %d failed, %d skipped", r.passed, r.failed, r.skipped)
-	if r.failed > 0 {
+	r.say("%d passed, %d failed, %d skipped", r.passed, len(r.failures), r.skipped)
+	if len(r.failures) > 0 {
 		return errFailed
 	}
 	return nil
 }
 
 // sayFailures prints the output of each failure, followed by a list with one line per failure. A test that failed
-// several times appears once.
+// several times appears once in the list.
 func (r *report) sayFailures() {
+	for _, text := range r.failureOutput {
+		r.say("\n%s", text)
+	}
 	times := map[string]int{}
 	for _, f := range r.failures {
 		times[f.name]++
-		if times[f.name] > 1 {
-			continue
-		}
-		r.say("\n== FAILED: %s\n%s", f.name, f.text)
-		if f.log != "" {
-			r.say("(all that its package wrote: %s)", f.log)
-		}
 	}
 	if len(times) > 0 {
 		r.say("\n== What failed, and the command that repeats it")
@@ -240,7 +234,7 @@ func (r *report) sayFailures() {
 			name = fmt.Sprintf("%s, %d times", f.name, n)
 		}
 		if times[f.name] > 0 {
-			r.say("%s: %s", name, cmp.Or(f.repeat, "see above"))
+			r.say("%s: %s", name, cmp.Or(f.rerun, "see above"))
 		}
 		delete(times, f.name)
 	}
@@ -253,28 +247,28 @@ func (r *report) sayTimes() {
 	if len(r.timeline) > 0 {
 		r.say("\n== Where the time went: start, end, and processor time with compiling\n%s", strings.Join(r.timeline, "\n"))
 	}
-	slices.SortFunc(r.took, func(a, b timing) int { return int(1000 * (b.seconds - a.seconds)) })
-	if len(r.took) > 0 {
+	slices.SortFunc(r.durations, func(a, b timing) int { return cmp.Compare(b.seconds, a.seconds) })
+	if len(r.durations) > 0 {
 		r.say("\n== The slowest tests")
 	}
-	for _, t := range r.took[:min(shown, len(r.took))] {
+	for _, t := range r.durations[:min(shown, len(r.durations))] {
 		r.say("%7.1fs  %s", t.seconds, t.name)
 	}
-	if len(r.used) > 0 {
+	if len(r.cpu) > 0 {
 		var total float64
-		for _, seconds := range r.used {
+		for _, seconds := range r.cpu {
 			total += seconds
 		}
 		r.say("\n== The packages whose tests used the most processor time, of %.0fs in all", total)
 	}
-	for _, pkg := range r.used.most(shown) {
-		r.say("%7.0fs  %s", r.used[pkg], pkg)
+	for _, pkg := range r.cpu.most(shown) {
+		r.say("%7.0fs  %s", r.cpu[pkg], pkg)
 	}
 }
 
 func (r *report) sayRemembered() {
-	if r.remembered > 0 {
-		r.say("\nPackages that passed in an earlier run and have not changed since, so that their tests did not run again: %d (go clean -testcache forgets them)", r.remembered)
+	if r.cachedPackages > 0 {
+		r.say("\nPackages that passed in an earlier run and have not changed since, so that their tests did not run again: %d (go clean -testcache forgets them)", r.cachedPackages)
 	}
 }
 
@@ -282,13 +276,13 @@ func (r *report) sayRemembered() {
 // file through testenv.Missing.
 func (r *report) sayLeft() {
 	text, _ := os.ReadFile(r.path("not-run")) // the file exists only if a prerequisite was missing
-	left := append(r.left, strings.Split(strings.TrimSpace(string(text)), "\n")...)
-	if r.integration > 0 {
-		left = append(left, fmt.Sprintf("%d tests need servers, other tools or minutes: make integration runs them", r.integration))
+	lines := append(r.notRunLines, strings.Split(strings.TrimSpace(string(text)), "\n")...)
+	if r.integrationSkips > 0 {
+		lines = append(lines, fmt.Sprintf("%d tests need servers, other tools or minutes: make integration runs them", r.integrationSkips))
 	}
-	slices.Sort(left)
-	left = slices.DeleteFunc(slices.Compact(left), func(line string) bool { return line == "" })
-	if len(left) > 0 {
-		r.say("\n== What did not run\n%s", strings.Join(left, "\n"))
+	slices.Sort(lines)
+	lines = slices.DeleteFunc(slices.Compact(lines), func(line string) bool { return line == "" })
+	if len(lines) > 0 {
+		r.say("\n== What did not run\n%s", strings.Join(lines, "\n"))
 	}
 }

@@ -56,6 +56,18 @@ func TestTheSummaryTellsWhatFailed(t *testing.T) {
 	})
 }
 
+func TestTheSummaryShowsTheOutputOfFailures(t *testing.T) {
+	testenv.Integration(t) // it downloads gotestsum
+	events, err := filepath.Abs("testdata/events.json")
+	require.NoError(t, err)
+	datadriven.RunTest(t, "testdata/failures.txt", func(t *testing.T, _ *datadriven.TestData) string {
+		r, _ := newTestReport(t)
+		r.explainFailures(t.Context(), events)
+		require.NoError(t, r.close(nil))
+		return strings.ReplaceAll(strings.Join(r.failureOutput, "\n"), events, "EVENTS")
+	})
+}
+
 func TestTheCommandOfOtherModules(t *testing.T) {
 	run := tests{module: "client/gin", flags: []string{"-race", "-cpu=1,4"}, count: 5}
 	require.Equal(t, `go -C client/gin test -count=5 -race -cpu=1,4 ./inner -run '^TestA$/^it'\''s$'`,
@@ -204,10 +216,10 @@ func TestNothingOutlivesTheRun(t *testing.T) {
 func TestTheSummaryCountsIntegrationTests(t *testing.T) {
 	r, out := newTestReport(t)
 	for _, test := range []string{"TestA", "TestB/MySQL"} {
-		require.NoError(t, r.event(tests{}, event{Action: "output", Package: ours, Test: test, Output: testenv.IntegrationSkip}))
-		require.NoError(t, r.event(tests{}, event{Action: "skip", Package: ours, Test: test}))
+		r.record(tests{}, event{Action: "output", Package: ours, Test: test, Output: testenv.IntegrationSkip})
+		r.record(tests{}, event{Action: "skip", Package: ours, Test: test})
 	}
-	require.NoError(t, r.event(tests{}, event{Action: "pass", Package: ours, Test: "TestB"}))
+	r.record(tests{}, event{Action: "pass", Package: ours, Test: "TestB"})
 	require.NoError(t, r.close(nil))
 	require.Contains(t, out.String(), "\n2 tests need servers")
 	require.Contains(t, out.String(), "\n0 passed, 0 failed, 2 skipped")

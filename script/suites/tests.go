@@ -257,8 +257,13 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	if err != nil {
 		return err
 	}
-	var complaints bytes.Buffer
-	cmd.Stderr = &complaints
+	eventsFile, err := os.CreateTemp(r.dir, "events-*.json")
+	if err != nil {
+		return err
+	}
+	defer eventsFile.Close()
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	events, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
@@ -270,7 +275,7 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	compiling := r.begin(name)
 	defer compiling()
 	began := time.Now()
-	told, err := t.read(r, events)
+	told, err := t.read(r, io.TeeReader(events, eventsFile))
 	if err != nil {
 		_ = cmd.Cancel() // nobody reads its output any more
 	}
@@ -278,8 +283,11 @@ func (t tests) follow(ctx context.Context, r *report) error {
 		err = errors.Join(err, ended)
 	}
 	r.commandEnded(name, began, cmd.ProcessState)
+	if told {
+		r.explainFailures(ctx, eventsFile.Name())
+	}
 	if err != nil {
-		return fmt.Errorf("%w\n%s", err, complaints.Bytes())
+		return fmt.Errorf("%w\n%s", err, stderr.Bytes())
 	}
 	return nil
 }
@@ -287,18 +295,17 @@ func (t tests) follow(ctx context.Context, r *report) error {
 // read passes each event of go test -json to r. told reports whether any of the events was a failure, which explains a
 // non-zero exit status.
 func (t tests) read(r *report, events io.Reader) (told bool, err error) {
-	lines := json.NewDecoder(events)
+	decoder := json.NewDecoder(events)
 	for {
 		var e event
-		switch err := lines.Decode(&e); {
-		case err == io.EOF:
+		err := decoder.Decode(&e)
+		if err == io.EOF {
 			return told, nil
-		case err != nil:
-			return told, fmt.Errorf("read what go test -json writes: %w", err)
+		}
+		if err != nil {
+			return told, fmt.Errorf("read the output of go test -json: %w", err)
 		}
 		told = told || e.Action == "fail"
-		if err := r.event(t, e); err != nil {
-			return told, err
-		}
+		r.record(t, e)
 	}
 }
