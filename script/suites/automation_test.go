@@ -21,7 +21,7 @@ func readTree(t *testing.T) map[string]string {
 	paths, err := filepath.Glob(".github/workflows/*")
 	require.NoError(t, err)
 	paths = append(paths, ".ci/run", "Makefile", "docs/tutorial.md", "docs/quick-start.md")
-	require.NoError(t, ourFiles(func(path string) {
+	require.NoError(t, walkTree(func(path string) {
 		if filepath.Ext(path) == ".go" || filepath.Dir(path) == "script" {
 			paths = append(paths, path)
 		}

@@ -61,10 +61,10 @@ func testChanged(ctx context.Context, r *report, args []string) error {
 	if err != nil {
 		return err
 	}
-	testDirs(ctx, r, modules, s.near.sorted(), tests{environment: environment})
+	testDirs(ctx, r, modules, s.near.sorted(), invocation{environment: environment})
 	for _, dir := range slices.Sorted(maps.Keys(s.pageTests)) {
 		only := "-run=^(" + strings.Join(s.pageTests[dir], "|") + ")$"
-		testDirs(ctx, r, modules, []string{dir}, tests{environment: environment, speed: []string{only}})
+		testDirs(ctx, r, modules, []string{dir}, invocation{environment: environment, runFlags: []string{only}})
 	}
 	checks.Wait()
 	rest := slices.Concat(s.dependent.sorted(), s.unknown.sorted())
@@ -74,8 +74,8 @@ func testChanged(ctx context.Context, r *report, args []string) error {
 	case r.hasFailed():
 		r.notRunOf("NOT RUN: the other tests of %s, because of the failures above", rest)
 	default:
-		testDirs(ctx, r, modules, s.dependent.sorted(), tests{environment: environment})
-		testDirs(ctx, r, modules, s.unknown.sorted(), tests{environment: withoutIntegration(environment)})
+		testDirs(ctx, r, modules, s.dependent.sorted(), invocation{environment: environment})
+		testDirs(ctx, r, modules, s.unknown.sorted(), invocation{environment: withoutIntegration(environment)})
 	}
 	return nil
 }
@@ -90,18 +90,18 @@ func (s selection) reportGaps(r *report) {
 }
 
 // testDirs runs the tests of the packages in dirs, one module at a time.
-func testDirs(ctx context.Context, r *report, modules, dirs []string, t tests) {
+func testDirs(ctx context.Context, r *report, modules, dirs []string, t invocation) {
 	patterns := byModule(r, modules, dirs)
 	for _, m := range slices.Sorted(maps.Keys(patterns)) {
 		t.module = m
 		t.packages = patterns[m]
-		testRoot(ctx, r, t, 2)
+		testInParallel(ctx, r, t, 2)
 	}
 }
 
 // withoutIntegration returns a copy of environment in which integration tests are disabled.
 func withoutIntegration(environment []string) []string {
-	environment = slices.DeleteFunc(slices.Clone(environment), func(variable string) bool { return variable == integration })
+	environment = slices.DeleteFunc(slices.Clone(environment), func(variable string) bool { return variable == enableIntegration })
 	return append(environment, testenv.IntegrationVariable+"=")
 }
 
@@ -125,9 +125,8 @@ func changedFiles(ctx context.Context, base string) ([]string, error) {
 
 func git(ctx context.Context, args ...string) (string, error) {
 	text, err := exec.CommandContext(ctx, "git", args...).Output()
-	var ended *exec.ExitError
-	if errors.As(err, &ended) {
-		err = fmt.Errorf("git %s: %w\n%s", strings.Join(args, " "), err, ended.Stderr)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = fmt.Errorf("git %s: %w\n%s", strings.Join(args, " "), err, exit.Stderr)
 	}
 	return string(text), err
 }

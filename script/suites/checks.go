@@ -22,7 +22,7 @@ func lint(ctx context.Context, r *report, _ []string) error {
 		return err
 	}
 	check(ctx, r, byModule(r, modules, []string{"./..."}))
-	tests{module: ".", packages: []string{"./" + tidyDir}}.run(ctx, r)
+	invocation{module: ".", packages: []string{"./" + tidyDir}}.run(ctx, r)
 	return nil
 }
 
@@ -44,7 +44,7 @@ func check(ctx context.Context, r *report, patterns map[string][]string) {
 // unformatted lists the files that gofmt would change.
 func unformatted(ctx context.Context) (string, error) {
 	args := []string{"gofmt", "-l"}
-	err := ourFiles(func(path string) {
+	err := walkTree(func(path string) {
 		if filepath.Ext(path) == ".go" {
 			args = append(args, path)
 		}
@@ -52,40 +52,43 @@ func unformatted(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text, err := output(ctx, args...)
+	text, err := combinedOutput(ctx, args...)
 	if err == nil && text != "" {
 		return text, errors.New("gofmt -w these files")
 	}
 	return text, err
 }
 
-// ofNeighbours lists the modules whose dependencies take minutes to compile. This program skips them; make neighbours
-// checks and tests them instead.
-var ofNeighbours = []string{"client/pixiu", "samples/cloudwego", "samples/gozero", "test/jaeger"}
+// neighbourModules lists the modules whose dependencies take minutes to compile. This program skips them; make
+// neighbours checks and tests them instead.
+var neighbourModules = []string{"client/pixiu", "samples/cloudwego", "samples/gozero", "test/jaeger"}
 
-// isOfNeighbours reports whether dir is inside one of the modules in ofNeighbours.
-func isOfNeighbours(dir string) bool {
-	return slices.ContainsFunc(ofNeighbours, func(m string) bool { return strings.HasPrefix(dir+"/", m+"/") })
+// inNeighbourModule reports whether dir is inside one of the modules in neighbourModules.
+func inNeighbourModule(dir string) bool {
+	return slices.ContainsFunc(neighbourModules, func(m string) bool { return strings.HasPrefix(dir+"/", m+"/") })
 }
 
-// findModules returns the directories of the tree's modules, except for the modules in ofNeighbours. The root module,
-// ".", comes first.
+// findModules returns the directories of the tree's modules, except for the modules in neighbourModules. The root
+// module, ".", comes first.
 func findModules() (modules []string, err error) {
-	err = ourFiles(func(path string) {
-		if filepath.Base(path) == "go.mod" && !isOfNeighbours(filepath.Dir(path)) {
+	err = walkTree(func(path string) {
+		if filepath.Base(path) == "go.mod" && !inNeighbourModule(filepath.Dir(path)) {
 			modules = append(modules, filepath.Dir(path))
 		}
 	})
-	slices.SortFunc(modules, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
-	if err == nil && (len(modules) == 0 || modules[0] != ".") {
-		err = errors.New("there is no go.mod here: run this at the root of the tree")
+	if err != nil {
+		return nil, err
 	}
-	return modules, err
+	slices.SortFunc(modules, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
+	if len(modules) == 0 || modules[0] != "." {
+		return nil, errors.New("there is no go.mod here: run this at the root of the tree")
+	}
+	return modules, nil
 }
 
-// ourFiles calls visit for each file in the tree. It skips testdata directories, which hold fixtures, and hidden
+// walkTree calls visit for each file in the tree. It skips testdata directories, which hold fixtures, and hidden
 // directories such as .cache, which holds build output.
-func ourFiles(visit func(path string)) error {
+func walkTree(visit func(path string)) error {
 	return filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:

@@ -44,7 +44,7 @@ type reference struct {
 // files a test opens.
 func readDependencies() (map[string]*dependencies, error) {
 	var names []string
-	err := ourFiles(func(name string) {
+	err := walkTree(func(name string) {
 		if path.Ext(name) == ".go" {
 			names = append(names, name)
 		}
@@ -84,7 +84,7 @@ func (d *dependencies) add(name string, file *ast.File) {
 	}
 	for _, spec := range file.Imports {
 		imported, _ := stringOf(spec.Path)
-		if below, found := strings.CutPrefix(imported+"/", ours+"/"); found {
+		if below, found := strings.CutPrefix(imported+"/", rootModule+"/"); found {
 			*imports = append(*imports, path.Clean(below))
 		}
 	}

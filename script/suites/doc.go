@@ -5,6 +5,6 @@
 // with a summary of the failures, with a command that reproduces each failed test. gotestsum extracts
 // the output of the failed tests (failures.go).
 //
-// Start reading at run in main.go, which maps each subcommand to a function. The type tests (tests.go) describes one
-// invocation of go test, and the type report (report.go) collects the results.
+// Start reading at run in main.go, which maps each subcommand to a function. The type invocation (tests.go)
+// describes one run of go test, and the type report (report.go) collects the results.
 package main

@@ -32,7 +32,7 @@ type subtestResults struct{ anyPassed, anyFailed bool }
 
 // record updates the report's counts and lists with one event. The output of failed tests is left to gotestsum; see
 // failures.go.
-func (r *report) record(run tests, e event) {
+func (r *report) record(run invocation, e event) {
 	if e.Package == "" {
 		return // compiler output
 	}
@@ -52,12 +52,12 @@ func (r *report) record(run tests, e event) {
 	case e.Test != "" && !strings.HasPrefix(e.Output, "=== "):
 		p.output[e.Test] = append(p.output[e.Test], e.Output)
 	case strings.HasPrefix(e.Output, "ok  \t"), strings.HasPrefix(e.Output, "FAIL\t"):
-		r.say("%s", strings.TrimSpace(e.Output))
+		r.printLine("%s", strings.TrimSpace(e.Output))
 		p.cached = strings.HasSuffix(e.Output, "(cached)\n")
 	}
 }
 
-func (r *report) testFinished(run tests, p *runningPackage, e event) {
+func (r *report) testFinished(run invocation, p *runningPackage, e event) {
 	name := shortName(e.Package) + " " + e.Test
 	output := p.output[e.Test]
 	subtests, hasSubtests := p.subtests[e.Test]
@@ -73,7 +73,7 @@ func (r *report) testFinished(run tests, p *runningPackage, e event) {
 		r.passed++
 	case failed && !subtests.anyFailed: // a subtest's failure is not counted again for its parent
 		p.anyFailed = true
-		r.fail(failure{name, run.repeat(e.Package, e.Test)}, e.Elapsed)
+		r.fail(failure{name, run.rerunCommand(e.Package, e.Test)}, e.Elapsed)
 	case e.Action == "skip":
 		r.testSkipped(name, strings.Join(output, ""))
 		return
@@ -101,12 +101,12 @@ func (r *report) testSkipped(name, output string) {
 		return
 	}
 	if strings.Contains(reason, "NOT RUN: ") {
-		return // testenv.Missing has written the reason to the file that sayLeft prints
+		return // testenv.Missing has written the reason to the file that printNotRun prints
 	}
 	r.notRunLines = append(r.notRunLines, fmt.Sprintf("NOT RUN: %s: %s", name, strings.TrimSpace(reason)))
 }
 
-func (r *report) packageFinished(run tests, p *runningPackage, e event) {
+func (r *report) packageFinished(run invocation, p *runningPackage, e event) {
 	delete(r.packages, e.Package)
 	if p.cached {
 		r.cachedPackages++
@@ -115,34 +115,35 @@ func (r *report) packageFinished(run tests, p *runningPackage, e event) {
 	r.durations = append(r.durations, p.durations...)
 	if e.Action == "fail" && !p.anyFailed {
 		// The package did not compile, its process exited during a test, or a check failed after the last test.
-		r.fail(failure{shortName(e.Package), run.repeat(e.Package, "")}, e.Elapsed)
+		r.fail(failure{shortName(e.Package), run.rerunCommand(e.Package, "")}, e.Elapsed)
 	}
 }
 
 // shortName converts an import path to a directory relative to the root of the tree.
-func shortName(pkg string) string { return strings.TrimPrefix(pkg, ours+"/") }
+func shortName(pkg string) string { return strings.TrimPrefix(pkg, rootModule+"/") }
 
-// repeat returns the shell command that runs a test again. If test is empty, the command runs all tests of the package.
-func (t tests) repeat(pkg, test string) string {
+// rerunCommand returns the shell command that runs a test again. If test is empty, the command runs all tests of the
+// package.
+func (t invocation) rerunCommand(pkg, test string) string {
 	count := fmt.Sprint("-count=", max(1, t.count))
 	words := []string{"go", "test", count}
-	path := strings.TrimPrefix(pkg, ours)
+	path := strings.TrimPrefix(pkg, rootModule)
 	if t.module != "." {
 		words = []string{"go", "-C", t.module, "test", count}
 		path = strings.TrimPrefix(path, "/"+t.module)
 	}
 	words = append(append(words, t.flags...), "."+path)
-	if slices.Contains(t.environment, integration) {
-		words = slices.Insert(words, 0, integration)
+	if slices.Contains(t.environment, enableIntegration) {
+		words = slices.Insert(words, 0, enableIntegration)
 	}
 	if test != "" {
-		words = append(words, "-run", pattern(test))
+		words = append(words, "-run", runPattern(test))
 	}
 	return strings.Join(words, " ")
 }
 
-// pattern returns a shell-quoted argument for -run that selects exactly the given test.
-func pattern(test string) string {
+// runPattern returns a shell-quoted argument for -run that selects exactly the given test.
+func runPattern(test string) string {
 	parts := strings.Split(test, "/")
 	for i, part := range parts {
 		parts[i] = "^" + regexp.QuoteMeta(part) + "$"

@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// gotestsum is run as a tool, so that it stays out of go.mod. It is downloaded and compiled only when a test has failed.
+// gotestsum is run as a tool, so that it stays out of go.mod. It is downloaded and compiled only when a test has
+// failed.
 const gotestsum = "gotest.tools/gotestsum@v1.13.0"
 
 // explainFailures adds the output of failed tests to the summary. eventsFile holds the output of go test -json.
@@ -20,7 +21,7 @@ func (r *report) explainFailures(ctx context.Context, eventsFile string) {
 	// An interrupted run still shows the failures that it has found.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Minute)
 	defer cancel()
-	text, err := output(ctx, "go", "run", gotestsum, "--format=none", "--no-color", "--hide-summary=skipped", "--raw-command", "--", "cat", eventsFile)
+	text, err := combinedOutput(ctx, "go", "run", gotestsum, "--format=none", "--no-color", "--hide-summary=skipped", "--raw-command", "--", "cat", eventsFile)
 	if err != nil {
 		text += fmt.Sprintf("gotestsum could not show the failed tests' output: %v", err)
 	} else {

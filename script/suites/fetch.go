@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// mavenProjects are the directories of the pom.xml files that integration tests hand to Maven unchanged and without options.
+// mavenProjects are the directories of the pom.xml files that integration tests hand to Maven unchanged and without
+// options.
 var mavenProjects = []string{
 	"test/javaclient/peer", "internal/testing/testenv/javatc", "test/javaclient/spring", "client/dubbo/internal/dubbojava/java",
 	"test/javaclient/v0", "internal/testing/testenv/rocketmq", "client/dubbomq/testdata/java", "client/grpc/testdata/java",
@@ -29,9 +30,10 @@ func fetch(_ context.Context, r *report, _ []string) error {
 	for _, dir := range mavenProjects {
 		r.step("Java libraries of "+dir, func() (string, error) {
 			pom, err := os.ReadFile(filepath.Join(dir, "pom.xml"))
-			if err == nil {
-				_, err = testenv.MavenClasspath(pom)
+			if err != nil {
+				return "", err
 			}
+			_, err = testenv.MavenClasspath(pom)
 			return "", err
 		})
 	}

@@ -20,11 +20,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// testAgain implements make flaky. It runs tests repeatedly with GOMAXPROCS set to 1 and to 4, while other processes
+// testFlaky implements make flaky. It runs tests repeatedly with GOMAXPROCS set to 1 and to 4, while other processes
 // compete for the CPUs. This produces goroutine interleavings that never occur on an idle machine.
-func testAgain(ctx context.Context, r *report, args []string) error {
+func testFlaky(ctx context.Context, r *report, args []string) error {
 	flags := flag.NewFlagSet("flaky", flag.ContinueOnError)
-	base := flags.String("base", "main", "the `revision` whose difference to the files here says which packages are tested")
+	base := flags.String("base", "main", "test the packages that differ from this `revision`")
 	chosen := flags.String("packages", "", "the `directories` of packages to test instead, with spaces between them; ./... is the whole tree")
 	count := flags.Int("count", 10, "how often each test runs with each number of processors")
 	only := flags.String("run", "", "the tests to run, as go test's `-run`")
@@ -34,12 +34,12 @@ func testAgain(ctx context.Context, r *report, args []string) error {
 	dirs := strings.Fields(*chosen)
 	if len(dirs) == 0 {
 		var err error
-		dirs, err = changed(ctx, *base)
+		dirs, err = changedPackages(ctx, *base)
 		if err != nil {
 			return err
 		}
 	}
-	all, err := testsIn(ctx, r, dirs)
+	invocations, err := testsIn(ctx, r, dirs)
 	if err != nil {
 		return err
 	}
@@ -47,18 +47,18 @@ func testAgain(ctx context.Context, r *report, args []string) error {
 	if err != nil {
 		return err
 	}
-	rest, err := keepBusy(ctx)
+	stopBurners, err := keepBusy(ctx)
 	if err != nil {
 		return err
 	}
-	defer rest()
-	for _, t := range all {
+	defer stopBurners()
+	for _, t := range invocations {
 		t.environment, t.count = environment, *count
 		t.flags = append(slices.Clone(t.flags), "-cpu=1,4")
 		// Running packages in parallel also reveals interference through the servers that they share.
-		t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", time.Duration(2**count)*longestRun), fmt.Sprint("-p=", runtime.NumCPU())}
+		t.runFlags = []string{"-vet=off", fmt.Sprint("-timeout=", time.Duration(2**count)*packageTimeout), fmt.Sprint("-p=", runtime.NumCPU())}
 		if *only != "" {
-			t.speed = append(t.speed, "-run="+*only)
+			t.runFlags = append(t.runFlags, "-run="+*only)
 		}
 		t.run(ctx, r)
 	}
@@ -67,7 +67,7 @@ func testAgain(ctx context.Context, r *report, args []string) error {
 
 // testsIn plans the go test invocations for dirs, one per module. The root module gets a second invocation for the
 // packages that do not need the race detector.
-func testsIn(ctx context.Context, r *report, dirs []string) (all []tests, err error) {
+func testsIn(ctx context.Context, r *report, dirs []string) (all []invocation, err error) {
 	modules, err := findModules()
 	if err != nil {
 		return nil, err
@@ -75,27 +75,27 @@ func testsIn(ctx context.Context, r *report, dirs []string) (all []tests, err er
 	patterns := byModule(r, modules, dirs)
 	race := raceDetector(r)
 	for _, m := range slices.Sorted(maps.Keys(patterns)) {
-		packages, err := list(ctx, append([]string{"-C", m}, patterns[m]...)...)
+		packages, err := goList(ctx, append([]string{"-C", m}, patterns[m]...)...)
 		if err != nil {
 			return nil, err
 		}
 		with := packages
 		if m == "." {
 			var without []string
-			without, with = divide(packages)
-			all = append(all, tests{module: m, packages: without})
+			without, with = splitSequential(packages)
+			all = append(all, invocation{module: m, packages: without})
 		}
-		all = append(all, tests{module: m, packages: longestFirst(with), flags: testenv.RaceFlags(m, race)})
+		all = append(all, invocation{module: m, packages: slowestFirst(with), flags: testenv.RaceFlags(m, race)})
 	}
-	return slices.DeleteFunc(all, func(t tests) bool { return len(t.packages) == 0 }), nil
+	return slices.DeleteFunc(all, func(t invocation) bool { return len(t.packages) == 0 }), nil
 }
 
 // byModule groups dirs by module, and returns the package patterns to pass to the go command in each module. It skips
-// directories in the ofNeighbours modules, and notes them in the report.
+// directories in the neighbourModules modules, and notes them in the report.
 func byModule(r *report, modules, dirs []string) map[string][]string {
 	patterns := map[string][]string{}
 	for _, dir := range dirs {
-		if isOfNeighbours(path.Clean(dir)) {
+		if inNeighbourModule(path.Clean(dir)) {
 			r.notRun("NOT RUN: the tests in " + dir + ": make neighbours runs them")
 			continue
 		}
@@ -109,10 +109,10 @@ func byModule(r *report, modules, dirs []string) map[string][]string {
 // patternsOf returns the package pattern to pass to go test in each module that dir covers. If dir ends with "/...", it
 // also covers the modules nested below it.
 func patternsOf(modules []string, dir string) map[string]string {
-	above, all := strings.CutSuffix("./"+path.Clean(dir), "/...")
+	above, recursive := strings.CutSuffix("./"+path.Clean(dir), "/...")
 	above = path.Clean(above)
 	m, below := moduleOf(modules, above)
-	if !all {
+	if !recursive {
 		return map[string]string{m: below}
 	}
 	patterns := map[string]string{m: "./" + path.Join(below, "...")}
@@ -124,8 +124,8 @@ func patternsOf(modules []string, dir string) map[string]string {
 	return patterns
 }
 
-// changed returns the directories of the packages in which a file differs from the revision base.
-func changed(ctx context.Context, base string) (dirs []string, err error) {
+// changedPackages returns the directories of the packages in which a file differs from the revision base.
+func changedPackages(ctx context.Context, base string) (dirs []string, err error) {
 	files, err := changedFiles(ctx, base)
 	if err != nil {
 		return nil, err
@@ -177,23 +177,24 @@ func keepBusy(ctx context.Context) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	var all []*exec.Cmd
+	var burners []*exec.Cmd
 	stop = func() {
-		for _, cmd := range all {
+		for _, cmd := range burners {
 			_ = cmd.Cancel() // fails only if the process has exited
 			_ = cmd.Wait()
 		}
 	}
 	for range runtime.NumCPU() {
 		cmd, err := command(ctx, []string{"GOMAXPROCS=1"}, self, burnVerb)
-		if err == nil {
-			err = cmd.Start()
-		}
 		if err != nil {
 			stop()
 			return nil, err
 		}
-		all = append(all, cmd)
+		if err := cmd.Start(); err != nil {
+			stop()
+			return nil, err
+		}
+		burners = append(burners, cmd)
 	}
 	return stop, nil
 }

@@ -22,7 +22,7 @@ import (
 // treeHash returns a hash of all files in the tree from which a program may be built. It skips build output,
 // documentation and hidden top-level directories.
 func treeHash() (string, error) {
-	all := sha256.New()
+	digest := sha256.New()
 	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -32,11 +32,11 @@ func treeHash() (string, error) {
 		case !entry.Type().IsRegular(), !strings.Contains(path, "/") && filepath.Ext(path) == ".md":
 			return nil
 		}
-		one, err := fileHash(path)
-		fmt.Fprintf(all, "%s %s\n", path, one)
+		hash, err := fileHash(path)
+		fmt.Fprintf(digest, "%s %s\n", path, hash)
 		return err
 	})
-	return short(all.Sum(nil)), err
+	return shortHash(digest.Sum(nil)), err
 }
 
 // serverHash returns a hash of the qiao program's sources and the Go version. It leaves out the samples, which only the
@@ -45,24 +45,24 @@ func serverHash(ctx context.Context) (string, error) {
 	const sources = `{{if and .Module .Module.Main}}{{$package := .ImportPath}}{{range .GoFiles}}{{$package}}/{{.}}
 {{end}}{{range .EmbedFiles}}{{$package}}/{{.}}
 {{end}}{{end}}`
-	files, err := list(ctx, "-deps", "-f", sources, "./cmd/qiao")
+	files, err := goList(ctx, "-deps", "-f", sources, "./cmd/qiao")
 	if err != nil {
 		return "", err
 	}
-	all := sha256.New()
-	fmt.Fprintln(all, runtime.Version())
+	digest := sha256.New()
+	fmt.Fprintln(digest, runtime.Version())
 	for _, file := range append(files, "go.mod", "go.sum") {
 		path := shortName(file)
 		if strings.HasPrefix(path, "samples/") {
 			continue
 		}
-		one, err := fileHash(path)
+		hash, err := fileHash(path)
 		if err != nil {
 			return "", err
 		}
-		fmt.Fprintln(all, path, one)
+		fmt.Fprintln(digest, path, hash)
 	}
-	return short(all.Sum(nil)), nil
+	return shortHash(digest.Sum(nil)), nil
 }
 
 func fileHash(path string) (string, error) {
@@ -73,7 +73,7 @@ func fileHash(path string) (string, error) {
 	defer file.Close()
 	content := sha256.New()
 	_, err = io.Copy(content, file)
-	return short(content.Sum(nil)), err
+	return shortHash(content.Sum(nil)), err
 }
 
-func short(sum []byte) string { return fmt.Sprintf("%.12x", sum) }
+func shortHash(sum []byte) string { return fmt.Sprintf("%.12x", sum) }

@@ -13,13 +13,13 @@ import (
 
 const usage = `Run this at the root of the tree: suites VERB
 
-  changed      the checks and tests, also with real servers, of what a diff can affect
-  test         the tests that need Go alone
-  integration  the checks, and all tests of all modules, with real servers and, for the core, the race detector
-  race         the tests of all concurrent packages, with the race detector
-  fetch        download ahead what integration needs
-  lint         the checks alone
-  flaky        the tests of changed packages, again and again on busy processors`
+  changed      lint and test the packages that a diff can affect, with real servers
+  test         run the tests that need only Go
+  integration  lint and test all modules, with real servers and, for the core, the race detector
+  race         test all concurrent packages with the race detector
+  fetch        download the dependencies of the integration tests in advance
+  lint         run only the static checks
+  flaky        repeat the tests of changed packages under CPU load`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -35,7 +35,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	verbs := map[string]func(context.Context, *report, []string) error{
-		"changed": testChanged, "test": testUnit, "integration": testAll, "race": testRaces, "fetch": fetch, "lint": lint, "flaky": testAgain,
+		"changed": testChanged, "test": testUnit, "integration": testAll, "race": testRaces, "fetch": fetch, "lint": lint, "flaky": testFlaky,
 	}
 	switch {
 	case len(args) > 0 && args[0] == burnVerb:
@@ -49,7 +49,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	err = verbs[args[0]](ctx, r, args[1:])
 	if ctx.Err() != nil {
-		err = fmt.Errorf("interrupted: what follows is not the whole: %w", context.Cause(ctx))
+		err = fmt.Errorf("interrupted, so the results are incomplete: %w", context.Cause(ctx))
 	}
 	return r.close(err)
 }

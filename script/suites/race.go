@@ -25,10 +25,10 @@ func isPeripheral(pkg string) bool {
 	return slices.ContainsFunc(peripheral, func(dir string) bool { return strings.HasPrefix(shortName(pkg)+"/", dir+"/") })
 }
 
-// divideCore splits packages into the core, which make integration tests with the race detector, and the rest. A
+// splitCore splits packages into the core, which make integration tests with the race detector, and the rest. A
 // package belongs to the core if it is neither sequential nor peripheral.
-func divideCore(packages []string) (rest, core []string) {
-	rest, concurrent := divide(packages)
+func splitCore(packages []string) (rest, core []string) {
+	rest, concurrent := splitSequential(packages)
 	for _, pkg := range concurrent {
 		if isPeripheral(pkg) {
 			rest = append(rest, pkg)
@@ -42,21 +42,26 @@ func divideCore(packages []string) (rest, core []string) {
 // raceDetector returns the -race flag if the race detector can work on this machine. Otherwise it notes the reason in
 // the report and returns nil.
 func raceDetector(r *report) []string {
-	compiler, err := exec.Command("go", "env", "CC").Output()
-	if err == nil && runtime.GOOS == "linux" {
-		name, _, _ := strings.Cut(strings.TrimSpace(string(compiler)), " ")
-		_, err = exec.LookPath(name)
-		if err == nil {
-			return []string{"-race"}
-		}
+	if runtime.GOOS != "linux" || !hasCCompiler() {
+		r.notRun("NOT RUN: the race detector: it needs Linux and a C compiler (apt-get install gcc libc6-dev)")
+		return nil
 	}
-	r.notRun("NOT RUN: the race detector: it needs Linux and a C compiler (apt-get install gcc libc6-dev)")
-	return nil
+	return []string{"-race"}
 }
 
-// withLibraries appends, if flags contains -race, the compiler flags that exempt some third-party libraries from race
-// instrumentation.
-func withLibraries(flags []string) []string {
+func hasCCompiler() bool {
+	compiler, err := exec.Command("go", "env", "CC").Output()
+	if err != nil {
+		return false
+	}
+	name, _, _ := strings.Cut(strings.TrimSpace(string(compiler)), " ")
+	_, err = exec.LookPath(name)
+	return err == nil
+}
+
+// withRaceExemptions appends, if flags contains -race, the compiler flags that exempt some third-party libraries from
+// race instrumentation.
+func withRaceExemptions(flags []string) []string {
 	if slices.Contains(flags, "-race") {
 		return slices.Concat(flags, testenv.Unwatched)
 	}
@@ -73,20 +78,20 @@ var sequential = map[string]bool{
 	"storage/quorum": true, "storage/journal": true,
 }
 
-// divide splits packages into the sequential packages, to be tested without the race detector, and the concurrent
-// packages, to be tested with it.
-func divide(packages []string) (without, with []string) {
-	alone := map[string]bool{}
+// splitSequential splits packages into the sequential packages, to be tested without the race detector, and the
+// concurrent packages, to be tested with it.
+func splitSequential(packages []string) (withoutRace, withRace []string) {
+	isSequential := map[string]bool{}
 	for _, row := range tidy.Packages() {
-		alone[row.Path] = row.Pure
+		isSequential[row.Path] = row.Pure
 	}
-	maps.Copy(alone, sequential)
+	maps.Copy(isSequential, sequential)
 	for _, pkg := range packages {
-		if alone[shortName(pkg)] {
-			without = append(without, pkg)
+		if isSequential[shortName(pkg)] {
+			withoutRace = append(withoutRace, pkg)
 		} else {
-			with = append(with, pkg)
+			withRace = append(withRace, pkg)
 		}
 	}
-	return without, with
+	return withoutRace, withRace
 }

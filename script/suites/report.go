@@ -18,8 +18,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// silence is the longest time that a report goes without printing a line.
-const silence = 20 * time.Second
+// progressInterval is the longest time that a report goes without printing a line.
+const progressInterval = 20 * time.Second
 
 // errFailed means that the run failed and the report has already printed the details.
 var errFailed = errors.New("something failed")
@@ -33,10 +33,10 @@ type report struct {
 
 	mu  sync.Mutex
 	out io.Writer
-	// spoke is the time at which the last line was printed.
-	spoke    time.Time
-	steps    map[string]bool            // running steps, by name
-	packages map[string]*runningPackage // by import path
+	// lastPrinted is the time at which the last line was printed.
+	lastPrinted time.Time
+	steps       map[string]bool            // running steps, by name
+	packages    map[string]*runningPackage // by import path
 
 	passed, skipped  int
 	integrationSkips int // tests skipped because they need make integration
@@ -44,7 +44,7 @@ type report struct {
 	failures         []failure
 	failureOutput    []string // output of failed steps and go test invocations
 	durations        []timing // of top-level tests
-	cpu              consumption
+	cpu              cpuUsage
 	timeline         []string
 	notRunLines      []string // summary lines about checks and tests that did not run
 }
@@ -60,7 +60,7 @@ type timing struct {
 // newReport starts a report that prints to out. The files of the run go into .cache/VERB, which is emptied first.
 func newReport(out io.Writer, verb string) (*report, error) {
 	dir := filepath.Join(".cache", verb)
-	if err := empty(dir); err != nil {
+	if err := emptyDir(dir); err != nil {
 		return nil, err
 	}
 	dir, err := filepath.Abs(dir)
@@ -68,20 +68,20 @@ func newReport(out io.Writer, verb string) (*report, error) {
 		return nil, err
 	}
 	r := &report{
-		dir: dir, began: time.Now(), ended: make(chan struct{}), out: out, spoke: time.Now(),
-		steps: map[string]bool{}, packages: map[string]*runningPackage{}, cpu: consumption{},
+		dir: dir, began: time.Now(), ended: make(chan struct{}), out: out, lastPrinted: time.Now(),
+		steps: map[string]bool{}, packages: map[string]*runningPackage{}, cpu: cpuUsage{},
 	}
 	root, err := os.Getwd()
 	if err != nil {
 		return nil, err
 	}
-	go r.keepTalking(root)
+	go r.printProgress(root)
 	return r, os.Setenv(testenv.ReportVariable, r.path("not-run"))
 }
 
-// empty creates dir, or removes its contents if it exists. It does not remove and recreate dir, because that would
+// emptyDir creates dir, or removes its contents if it exists. It does not remove and recreate dir, because that would
 // modify the parent directory and invalidate go test's cached results of tests that list the tree.
-func empty(dir string) error {
+func emptyDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -94,15 +94,15 @@ func empty(dir string) error {
 
 func (r *report) path(name string) string { return filepath.Join(r.dir, name) }
 
-// say prints a line. The caller must hold r.mu.
-func (r *report) say(format string, args ...any) {
-	r.spoke = time.Now()
+// printLine prints a line. The caller must hold r.mu.
+func (r *report) printLine(format string, args ...any) {
+	r.lastPrinted = time.Now()
 	fmt.Fprintf(r.out, format+"\n", args...)
 }
 
-// keepTalking runs until the report is closed. Once a second it samples the CPU time of the tests below root. If
+// printProgress runs until the report is closed. Once a second it samples the CPU time of the tests below root. If
 // nothing has been printed for a while, it prints the steps and packages that are still running.
-func (r *report) keepTalking(root string) {
+func (r *report) printProgress(root string) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
@@ -112,13 +112,13 @@ func (r *report) keepTalking(root string) {
 		case <-ticker.C:
 		}
 		r.mu.Lock()
-		r.cpu.look(root)
-		if time.Since(r.spoke) >= silence {
+		r.cpu.sample(root)
+		if time.Since(r.lastPrinted) >= progressInterval {
 			work := slices.Sorted(maps.Keys(r.steps))
 			for _, pkg := range slices.Sorted(maps.Keys(r.packages)) {
 				work = append(work, shortName(pkg))
 			}
-			r.say("... %s, %d passed, %d failed; at work: %s", time.Since(r.began).Round(time.Second), r.passed, len(r.failures), strings.Join(work, ", "))
+			r.printLine("... %s, %d passed, %d failed; at work: %s", time.Since(r.began).Round(time.Second), r.passed, len(r.failures), strings.Join(work, ", "))
 		}
 		r.mu.Unlock()
 	}
@@ -139,7 +139,7 @@ func (r *report) step(name string, run func() (output string, err error)) {
 		return
 	}
 	r.passed++
-	r.say("ok  \t%s\t%.1fs", name, seconds)
+	r.printLine("ok  \t%s\t%.1fs", name, seconds)
 }
 
 // begin lists name as running in progress lines, until end is called.
@@ -157,7 +157,7 @@ func (r *report) begin(name string) (end func()) {
 // fail records a failure. The caller must hold r.mu.
 func (r *report) fail(f failure, seconds float64) {
 	r.failures = append(r.failures, f)
-	r.say("--- FAIL: %s (%.1fs)", f.name, seconds)
+	r.printLine("--- FAIL: %s (%.1fs)", f.name, seconds)
 }
 
 // failStep records a failure that is not a test's, together with its output. The caller must hold r.mu.
@@ -166,8 +166,8 @@ func (r *report) failStep(name, text string, seconds float64) {
 	r.failureOutput = append(r.failureOutput, "=== FAIL: "+name+"\n"+text)
 }
 
-// broken records as a failure that a command could not be run to completion.
-func (r *report) broken(name string, err error) {
+// commandFailed records as a failure that a command could not be run to completion.
+func (r *report) commandFailed(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.failStep(name, err.Error(), 0)
@@ -203,30 +203,30 @@ func (r *report) close(err error) error {
 	if err != nil {
 		r.failStep("the run", err.Error(), time.Since(r.began).Seconds())
 	}
-	r.sayTimes()
-	r.sayLeft()
-	r.sayRemembered()
-	r.sayFailures() // last, because a long log may be truncated to its tail
-	r.say("\nafter %s:", time.Since(r.began).Round(time.Second))
-	r.say("%d passed, %d failed, %d skipped", r.passed, len(r.failures), r.skipped)
+	r.printTimes()
+	r.printNotRun()
+	r.printCached()
+	r.printFailures() // last, because a long log may be truncated to its tail
+	r.printLine("\nafter %s:", time.Since(r.began).Round(time.Second))
+	r.printLine("%d passed, %d failed, %d skipped", r.passed, len(r.failures), r.skipped)
 	if len(r.failures) > 0 {
 		return errFailed
 	}
 	return nil
 }
 
-// sayFailures prints the output of each failure, followed by a list with one line per failure. A test that failed
+// printFailures prints the output of each failure, followed by a list with one line per failure. A test that failed
 // several times appears once in the list.
-func (r *report) sayFailures() {
+func (r *report) printFailures() {
 	for _, text := range r.failureOutput {
-		r.say("\n%s", text)
+		r.printLine("\n%s", text)
 	}
 	times := map[string]int{}
 	for _, f := range r.failures {
 		times[f.name]++
 	}
 	if len(times) > 0 {
-		r.say("\n== What failed, and the command that repeats it")
+		r.printLine("\n== What failed, and the command that repeats it")
 	}
 	for _, f := range r.failures {
 		name := f.name
@@ -234,47 +234,47 @@ func (r *report) sayFailures() {
 			name = fmt.Sprintf("%s, %d times", f.name, n)
 		}
 		if times[f.name] > 0 {
-			r.say("%s: %s", name, cmp.Or(f.rerun, "see above"))
+			r.printLine("%s: %s", name, cmp.Or(f.rerun, "see above"))
 		}
 		delete(times, f.name)
 	}
 }
 
-// shown is the length of the summary's lists of the slowest tests and of the packages that used the most CPU time.
-const shown = 10
+// topCount is the length of the summary's lists of the slowest tests and of the packages that used the most CPU time.
+const topCount = 10
 
-func (r *report) sayTimes() {
+func (r *report) printTimes() {
 	if len(r.timeline) > 0 {
-		r.say("\n== Where the time went: start, end, and processor time with compiling\n%s", strings.Join(r.timeline, "\n"))
+		r.printLine("\n== Where the time went: start, end, and processor time with compiling\n%s", strings.Join(r.timeline, "\n"))
 	}
 	slices.SortFunc(r.durations, func(a, b timing) int { return cmp.Compare(b.seconds, a.seconds) })
 	if len(r.durations) > 0 {
-		r.say("\n== The slowest tests")
+		r.printLine("\n== The slowest tests")
 	}
-	for _, t := range r.durations[:min(shown, len(r.durations))] {
-		r.say("%7.1fs  %s", t.seconds, t.name)
+	for _, t := range r.durations[:min(topCount, len(r.durations))] {
+		r.printLine("%7.1fs  %s", t.seconds, t.name)
 	}
 	if len(r.cpu) > 0 {
 		var total float64
 		for _, seconds := range r.cpu {
 			total += seconds
 		}
-		r.say("\n== The packages whose tests used the most processor time, of %.0fs in all", total)
+		r.printLine("\n== The packages whose tests used the most processor time, of %.0fs in all", total)
 	}
-	for _, pkg := range r.cpu.most(shown) {
-		r.say("%7.0fs  %s", r.cpu[pkg], pkg)
+	for _, pkg := range r.cpu.top(topCount) {
+		r.printLine("%7.0fs  %s", r.cpu[pkg], pkg)
 	}
 }
 
-func (r *report) sayRemembered() {
+func (r *report) printCached() {
 	if r.cachedPackages > 0 {
-		r.say("\nPackages that passed in an earlier run and have not changed since, so that their tests did not run again: %d (go clean -testcache forgets them)", r.cachedPackages)
+		r.printLine("\nPackages that passed in an earlier run and have not changed since, so that their tests did not run again: %d (go clean -testcache forgets them)", r.cachedPackages)
 	}
 }
 
-// sayLeft prints the checks and tests that did not run. It includes the reasons that test processes have written to a
-// file through testenv.Missing.
-func (r *report) sayLeft() {
+// printNotRun prints the checks and tests that did not run. It includes the reasons that test processes have written to
+// a file through testenv.Missing.
+func (r *report) printNotRun() {
 	text, _ := os.ReadFile(r.path("not-run")) // the file exists only if a prerequisite was missing
 	lines := append(r.notRunLines, strings.Split(strings.TrimSpace(string(text)), "\n")...)
 	if r.integrationSkips > 0 {
@@ -283,6 +283,6 @@ func (r *report) sayLeft() {
 	slices.Sort(lines)
 	lines = slices.DeleteFunc(slices.Compact(lines), func(line string) bool { return line == "" })
 	if len(lines) > 0 {
-		r.say("\n== What did not run\n%s", strings.Join(lines, "\n"))
+		r.printLine("\n== What did not run\n%s", strings.Join(lines, "\n"))
 	}
 }

@@ -18,14 +18,15 @@ func writeFile(t *testing.T, name, text string) {
 	require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
 }
 
-// In the transcript, "tree" writes a file for each line of the form "name: text", and "change" selects for the files below it.
-func TestWhatAChangeAffects(t *testing.T) {
+// In the transcript, "tree" writes a file for each line of the form "name: text", and "change" prints the
+// selection for the listed files.
+func TestSelectAffected(t *testing.T) {
 	transcript, err := filepath.Abs("testdata/selection.txt")
 	require.NoError(t, err)
 	t.Chdir(t.TempDir())
 	datadriven.RunTest(t, transcript, func(t *testing.T, d *datadriven.TestData) string {
 		if d.Cmd == "tree" {
-			for line := range strings.Lines(strings.NewReplacer("OURS", ours).Replace(d.Input)) {
+			for line := range strings.Lines(strings.NewReplacer("OURS", rootModule).Replace(d.Input)) {
 				name, text, _ := strings.Cut(line, ": ")
 				writeFile(t, name, strings.ReplaceAll(text, `\n`, "\n"))
 			}
@@ -37,7 +38,7 @@ func TestWhatAChangeAffects(t *testing.T) {
 	})
 }
 
-// The selection recognizes testenv's functions and paths by their spelling, which could change without it.
+// The selection recognizes testenv's functions and paths by name, so renaming them could break it silently.
 func TestTheSelectionUnderstandsThisTree(t *testing.T) {
 	t.Chdir("../..")
 	packages, err := readDependencies()
@@ -67,7 +68,7 @@ func TestGapsReachTheSummary(t *testing.T) {
 	}
 }
 
-func TestWhichFilesHaveChanged(t *testing.T) {
+func TestChangedFiles(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
 	run := func(args ...string) {

@@ -25,20 +25,19 @@ import (
 	"github.com/qiao-tx/qiao/script/tidy"
 )
 
-// newTestReport writes to the buffer and keeps its files in a temporary directory.
+// newTestReport returns a report that prints to a buffer. It changes to a temporary directory.
 func newTestReport(t *testing.T) (*report, *bytes.Buffer) {
 	t.Helper()
 	t.Chdir(t.TempDir())
-	t.Setenv(testenv.ReportVariable, "") // and back, as a report sets it
+	t.Setenv(testenv.ReportVariable, "") // newReport sets the variable; this restores it after the test
 	var out bytes.Buffer
 	r, err := newReport(&out, "test")
 	require.NoError(t, err)
 	return r, &out
 }
 
-// testdata/events.json is what go test wrote of packages that are well, that fail in each
-// way there is, and that have no tests.
-func TestTheSummaryTellsWhatFailed(t *testing.T) {
+// testdata/events.json is the output of go test -json for packages that pass, fail in different ways, or have no tests.
+func TestTheSummaryListsFailures(t *testing.T) {
 	events, err := filepath.Abs("testdata/events.json")
 	require.NoError(t, err)
 	datadriven.RunTest(t, "testdata/summary.txt", func(t *testing.T, _ *datadriven.TestData) string {
@@ -46,9 +45,9 @@ func TestTheSummaryTellsWhatFailed(t *testing.T) {
 		file, err := os.Open(events)
 		require.NoError(t, err)
 		defer file.Close()
-		told, err := tests{module: ".", flags: []string{"-race"}}.read(r, file)
+		sawFailure, err := invocation{module: ".", flags: []string{"-race"}}.read(r, file)
 		require.NoError(t, err)
-		require.True(t, told)
+		require.True(t, sawFailure)
 		r.step("vet", func() (string, error) { return "x.go:1: odd", errors.New("exit status 1") })
 		require.ErrorIs(t, r.close(nil), errFailed)
 		text := strings.ReplaceAll(out.String(), r.dir, "DIR")
@@ -68,23 +67,23 @@ func TestTheSummaryShowsTheOutputOfFailures(t *testing.T) {
 	})
 }
 
-func TestTheCommandOfOtherModules(t *testing.T) {
-	run := tests{module: "client/gin", flags: []string{"-race", "-cpu=1,4"}, count: 5}
+func TestRerunCommandInANestedModule(t *testing.T) {
+	run := invocation{module: "client/gin", flags: []string{"-race", "-cpu=1,4"}, count: 5}
 	require.Equal(t, `go -C client/gin test -count=5 -race -cpu=1,4 ./inner -run '^TestA$/^it'\''s$'`,
-		run.repeat(ours+"/client/gin/inner", "TestA/it's"))
-	require.Equal(t, "go -C client/gin test -count=5 -race -cpu=1,4 .", run.repeat(ours+"/client/gin", ""))
+		run.rerunCommand(rootModule+"/client/gin/inner", "TestA/it's"))
+	require.Equal(t, "go -C client/gin test -count=5 -race -cpu=1,4 .", run.rerunCommand(rootModule+"/client/gin", ""))
 }
 
-// A package whose tests run without the race detector has nothing that it could find.
+// A package may be tested without the race detector only if it starts no goroutines.
 func TestSequentialPackagesStartNoGoroutine(t *testing.T) {
 	const root = "../.."
 	var packages []string
 	for _, row := range tidy.Packages() {
-		packages = append(packages, ours+"/"+row.Path)
+		packages = append(packages, rootModule+"/"+row.Path)
 	}
-	without, with := divide(packages)
-	require.Contains(t, without, ours+"/protocol/native")
-	require.Contains(t, with, ours+"/server/coordinator")
+	without, with := splitSequential(packages)
+	require.Contains(t, without, rootModule+"/protocol/native")
+	require.Contains(t, with, rootModule+"/server/coordinator")
 	for _, pkg := range without {
 		files, err := filepath.Glob(filepath.Join(root, shortName(pkg), "*.go"))
 		require.NoError(t, err)
@@ -107,7 +106,7 @@ func TestTheCoreHasTheRaceDetector(t *testing.T) {
 		"storage/replica", "storage/sqldb", "test/faults", "test/history", "test/isolation",
 	}
 	others := []string{"protocol/native", "cmd/qiao", "test/javaclient"}
-	rest, core := divideCore(append(concurrent, others...))
+	rest, core := splitCore(append(concurrent, others...))
 	require.ElementsMatch(t, concurrent, core)
 	require.ElementsMatch(t, others, rest)
 }
@@ -119,16 +118,16 @@ func TestFetchedProjectsExist(t *testing.T) {
 	}
 }
 
-// What go test cannot even begin is a failure with Go's reason.
-func TestARunThatTellsNothingHasFailed(t *testing.T) {
+// If go test fails before it runs any package, the summary shows Go's error message.
+func TestARunWithoutEventsFails(t *testing.T) {
 	r, out := newTestReport(t)
-	tests{module: ".", packages: []string{"./nowhere"}}.run(t.Context(), r)
+	invocation{module: ".", packages: []string{"./nowhere"}}.run(t.Context(), r)
 	require.ErrorIs(t, r.close(nil), errFailed)
 	require.Contains(t, out.String(), "go: ")
 	require.True(t, strings.HasSuffix(out.String(), "\n0 passed, 1 failed, 0 skipped\n"), out)
 }
 
-func TestWhichPackageAFileBelongsTo(t *testing.T) {
+func TestPathsMapToPackagesAndModules(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, name := range []string{"saga/graph/testdata/deep/x.txt", "saga/graph/graph_test.go", "saga/doc.go", "docs/saga.md"} {
 		require.NoError(t, os.MkdirAll(filepath.Dir(name), 0o755))
@@ -150,20 +149,20 @@ func TestWhichPackageAFileBelongsTo(t *testing.T) {
 	} {
 		require.Equal(t, want, patternsOf(modules, dir), dir)
 	}
-	require.True(t, isOfNeighbours("client/pixiu") && isOfNeighbours("client/pixiu/gateway"))
-	require.False(t, isOfNeighbours("client") || isOfNeighbours("client/pixius"))
+	require.True(t, inNeighbourModule("client/pixiu") && inNeighbourModule("client/pixiu/gateway"))
+	require.False(t, inNeighbourModule("client") || inNeighbourModule("client/pixius"))
 }
 
-// go test remembers the result of a test that starts a program as long as the program's file
-// is the same, and that of one that lists the tree as long as no directory there has changed.
-func TestAnotherRunChangesNothingThatTestsRead(t *testing.T) {
+// go test discards a cached result when the modification time of a file or directory that the test has read changes. A
+// second run must therefore leave the qiao binary and the .cache directory untouched.
+func TestASecondRunKeepsCachedResultsValid(t *testing.T) {
 	r, _ := newTestReport(t)
 	program := filepath.Join(t.TempDir(), "qiao")
 	build := func(content string) (string, os.FileInfo) {
 		require.NoError(t, os.WriteFile(program, []byte(content), 0o755))
 		hash, err := fileHash(program)
 		require.NoError(t, err)
-		path, err := copyOf(program, "demo-"+hash)
+		path, err := versionedCopy(program, "demo-"+hash)
 		require.NoError(t, err)
 		info, err := os.Stat(path)
 		require.NoError(t, err)
@@ -182,18 +181,18 @@ func TestAnotherRunChangesNothingThatTestsRead(t *testing.T) {
 	require.NoError(t, os.WriteFile(r.path("log"), nil, 0o600))
 	above := filepath.Dir(r.dir)
 	require.NoError(t, os.Chtimes(above, longAgo, longAgo))
-	require.NoError(t, empty(r.dir))
+	require.NoError(t, emptyDir(r.dir))
 	require.NoFileExists(t, r.path("log"))
 	is, err := os.Stat(above)
 	require.NoError(t, err)
 	require.True(t, is.ModTime().Equal(longAgo))
 }
 
-// A command, and what it started, end with the process that ran it, even by kill -9.
+// A command and its children are killed when the runner exits, even after kill -9.
 func TestNothingOutlivesTheRun(t *testing.T) {
 	const variable = "QIAO_TEST_SUITES_FIFO"
 	if fifo := os.Getenv(variable); fifo != "" {
-		_, _ = output(t.Context(), "sh", "-c", "exec 4>"+fifo+"; echo begun >&4; sleep 1000 & wait")
+		_, _ = combinedOutput(t.Context(), "sh", "-c", "exec 4>"+fifo+"; echo begun >&4; sleep 1000 & wait")
 		return
 	}
 	fifo := filepath.Join(t.TempDir(), "fifo")
@@ -210,18 +209,18 @@ func TestNothingOutlivesTheRun(t *testing.T) {
 	require.NoError(t, child.Process.Kill())
 	_ = child.Wait() // it was killed
 	_, err = io.ReadAll(file)
-	require.NoError(t, err, "the end comes when nobody has the file open any more")
+	require.NoError(t, err, "EOF means that every process that held the FIFO has exited")
 }
 
 func TestTheSummaryCountsIntegrationTests(t *testing.T) {
 	r, out := newTestReport(t)
 	for _, test := range []string{"TestA", "TestB/MySQL"} {
-		r.record(tests{}, event{Action: "output", Package: ours, Test: test, Output: testenv.IntegrationSkip})
-		r.record(tests{}, event{Action: "skip", Package: ours, Test: test})
+		r.record(invocation{}, event{Action: "output", Package: rootModule, Test: test, Output: testenv.IntegrationSkip})
+		r.record(invocation{}, event{Action: "skip", Package: rootModule, Test: test})
 	}
-	r.record(tests{}, event{Action: "pass", Package: ours, Test: "TestB"})
+	r.record(invocation{}, event{Action: "pass", Package: rootModule, Test: "TestB"})
 	require.NoError(t, r.close(nil))
 	require.Contains(t, out.String(), "\n2 tests need servers")
 	require.Contains(t, out.String(), "\n0 passed, 0 failed, 2 skipped")
-	require.Equal(t, "QIAO_INTEGRATION=1 go test -count=1 ./tm", tests{module: ".", environment: []string{integration}}.repeat(ours+"/tm", ""))
+	require.Equal(t, "QIAO_INTEGRATION=1 go test -count=1 ./tm", invocation{module: ".", environment: []string{enableIntegration}}.rerunCommand(rootModule+"/tm", ""))
 }

@@ -21,32 +21,33 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// ours is the import path of the root module. The path of every other module is ours followed by the module's
-// directory.
-const ours = "github.com/qiao-tx/qiao"
+// rootModule is the import path of the root module. The path of every other module is rootModule followed by the
+// module's directory.
+const rootModule = "github.com/qiao-tx/qiao"
 
-// longest lists the packages whose tests take the longest. They are started first, so that the run does not end with
-// one slow package running alone.
-var longest = []string{
+// slowestPackages lists the packages whose tests take the longest. They are started first, so that the run does not end
+// with one slow package running alone.
+var slowestPackages = []string{
 	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/javatc", "test/faults",
 	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "datasource/xa",
-	"samples/shop", "test/failover", "test/differential", "test/history", "server/gateway", "test/upgrade", "server/sim",
+	"samples/shop", "test/isolation", "test/failover", "test/differential", "test/history", "server/gateway", "test/upgrade", "server/sim",
 	"script/tidy", "script/mutants",
 	"client/dubbo", "client/dubbomq", "client/rocketmq", "script/release", "client/naming/xds", "samples/orms", "samples/dubbo", // modules
 }
 
-// longestRun is the timeout for the tests of one package.
-const longestRun = 40 * time.Minute
+// packageTimeout is the timeout for the tests of one package. The slowest, test/javaclient, needs about a third of it
+// on a busy machine.
+const packageTimeout = 50 * time.Minute
 
-// tests describes one invocation of go test.
-type tests struct {
+// invocation describes one run of the go test command.
+type invocation struct {
 	// module is the directory of the module in which go test runs.
 	module   string
 	packages []string
 	// flags holds the flags that affect the tests' behaviour, such as -race. They are included in the command that
-	// reproduces a failure. speed holds the remaining flags, such as -p and -timeout.
-	flags, speed []string
-	environment  []string
+	// reproduces a failure. runFlags holds the remaining flags, such as -p and -timeout.
+	flags, runFlags []string
+	environment     []string
 	// count is the value of -count. If it is 0, the flag is omitted, so that go test runs each test once or uses its
 	// cached result.
 	count int
@@ -60,7 +61,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	packages, err := list(ctx, "./...")
+	packages, err := goList(ctx, "./...")
 	if err != nil {
 		return err
 	}
@@ -72,23 +73,23 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 		return err
 	}
 	others := make(chan string, len(modules))
-	for _, m := range longestFirst(slices.Clone(modules[1:])) {
+	for _, m := range slowestFirst(slices.Clone(modules[1:])) {
 		others <- m
 	}
 	close(others)
 	testOthers := func() {
 		for m := range others {
-			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, environment: environment})
+			testSerially(ctx, r, invocation{module: m, packages: []string{"./..."}, environment: environment})
 		}
 	}
 	running.Go(testOthers)
-	rest, core := divideCore(packages)
-	for _, t := range []tests{
+	rest, core := splitCore(packages)
+	for _, t := range []invocation{
 		{module: ".", packages: core, flags: raceDetector(r), environment: environment},
 		{module: ".", packages: rest, environment: environment},
 	} {
 		running.Go(func() {
-			testRoot(ctx, r, t, 1)
+			testInParallel(ctx, r, t, 1)
 			testOthers()
 		})
 	}
@@ -103,7 +104,7 @@ func testRaces(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	packages, err := list(ctx, "./...")
+	packages, err := goList(ctx, "./...")
 	if err != nil {
 		return err
 	}
@@ -112,19 +113,19 @@ func testRaces(ctx context.Context, r *report, _ []string) error {
 		return err
 	}
 	race := []string{"-race"}
-	_, concurrent := divide(packages)
-	testRoot(ctx, r, tests{module: ".", packages: concurrent, flags: race, environment: environment, count: 1}, 2)
+	_, concurrent := splitSequential(packages)
+	testInParallel(ctx, r, invocation{module: ".", packages: concurrent, flags: race, environment: environment, count: 1}, 2)
 	for _, m := range modules[1:] {
 		if flags := testenv.RaceFlags(m, race); flags != nil {
-			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, flags: flags, environment: environment, count: 1})
+			testSerially(ctx, r, invocation{module: m, packages: []string{"./..."}, flags: flags, environment: environment, count: 1})
 		}
 	}
 	return nil
 }
 
-// testBeside tests one package at a time, because other invocations of go test are running in parallel.
-func testBeside(ctx context.Context, r *report, t tests) {
-	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), "-p=1"}
+// testSerially tests one package at a time, because other invocations of go test are running in parallel.
+func testSerially(ctx context.Context, r *report, t invocation) {
+	t.runFlags = []string{"-vet=off", fmt.Sprint("-timeout=", packageTimeout), "-p=1"}
 	t.run(ctx, r)
 }
 
@@ -162,17 +163,17 @@ func prepare(ctx context.Context, r *report, servers func() ([]string, error)) (
 // startServers starts the shared database servers, and returns the environment variables that integration tests need.
 func startServers() (environment []string, err error) {
 	environment, err = testenv.StartShared()
-	return append(environment, integration), err
+	return append(environment, enableIntegration), err
 }
 
-// integration is the environment entry that enables integration tests.
-const integration = testenv.IntegrationVariable + "=1"
+// enableIntegration is the environment entry that enables integration tests.
+const enableIntegration = testenv.IntegrationVariable + "=1"
 
 // buildProgram builds the qiao program, and returns environment variables that point to copies of it. The copies are
 // never modified. The original binary is kept too, so that the next go build can skip linking if nothing has changed.
 func buildProgram(ctx context.Context, r *report) (environment []string, text string, err error) {
 	built := filepath.Join(r.dir+"-program", "qiao")
-	text, err = output(ctx, "go", "build", "-buildvcs=false", "-o", built, "./cmd/qiao")
+	text, err = combinedOutput(ctx, "go", "build", "-buildvcs=false", "-o", built, "./cmd/qiao")
 	if err != nil {
 		return nil, text, err
 	}
@@ -180,76 +181,84 @@ func buildProgram(ctx context.Context, r *report) (environment []string, text st
 	if err != nil {
 		return nil, "", err
 	}
-	whole, err := fileHash(built)
+	programHash, err := fileHash(built)
 	if err != nil {
 		return nil, "", err
 	}
-	for variable, hash := range map[string]string{testenv.QiaoVariable: "server-" + server, testenv.DemoVariable: "demo-" + whole} {
-		path, failed := copyOf(built, hash)
-		err = errors.Join(err, failed)
+	for variable, hash := range map[string]string{testenv.QiaoVariable: "server-" + server, testenv.DemoVariable: "demo-" + programHash} {
+		path, err := versionedCopy(built, hash)
+		if err != nil {
+			return nil, "", err
+		}
 		environment = append(environment, variable+"="+path)
 	}
-	return environment, "", err
+	return environment, "", nil
 }
 
-// copyOf copies program to a file with the suffix name, and returns the path of the copy. name has the form KIND-HASH,
-// where HASH covers the part of the program that a test uses. When that part changes, so does the path, and go test
-// runs the test again.
+// versionedCopy copies program to a file with the suffix name, and returns the path of the copy. name has the form
+// KIND-HASH, where HASH covers the part of the program that a test uses. When that part changes, so does the path, and
+// go test runs the test again.
 //
 // An existing copy with the same name is left untouched, because go test would treat a newer modification time as a
 // change and discard its cached result. Other copies of the same kind are removed.
-func copyOf(program, name string) (path string, err error) {
+func versionedCopy(program, name string) (path string, err error) {
 	path = program + "-" + name
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
 	kind, _, _ := strings.Cut(name, "-")
-	earlier, err := filepath.Glob(program + "-" + kind + "-*")
-	for _, name := range earlier {
-		err = errors.Join(err, os.Remove(name))
+	outdated, err := filepath.Glob(program + "-" + kind + "-*")
+	if err != nil {
+		return "", err
 	}
-	content, failed := os.ReadFile(program)
-	err = errors.Join(err, failed)
+	for _, file := range outdated {
+		if err := os.Remove(file); err != nil {
+			return "", err
+		}
+	}
+	content, err := os.ReadFile(program)
 	if err != nil {
 		return "", err
 	}
 	partial := program + "-partial"
-	return path, errors.Join(os.WriteFile(partial, content, 0o755), os.Rename(partial, path))
+	if err := os.WriteFile(partial, content, 0o755); err != nil {
+		return "", err
+	}
+	return path, os.Rename(partial, path)
 }
 
-// list runs go list and returns the lines of its output. They are import paths, unless args select another format.
-func list(ctx context.Context, args ...string) (packages []string, err error) {
+// goList runs go list and returns the lines of its output. They are import paths, unless args select another format.
+func goList(ctx context.Context, args ...string) (packages []string, err error) {
 	cmd := exec.CommandContext(ctx, "go", append([]string{"list"}, args...)...)
 	text, err := cmd.Output()
-	var ended *exec.ExitError
-	if errors.As(err, &ended) {
-		err = fmt.Errorf("%s: %w\n%s", cmd, err, ended.Stderr)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = fmt.Errorf("%s: %w\n%s", cmd, err, exit.Stderr)
 	}
 	return strings.FieldsFunc(string(text), func(c rune) bool { return c == '\n' }), err
 }
 
-func longestFirst(packages []string) []string {
+func slowestFirst(packages []string) []string {
 	rank := func(p string) int {
-		if i := slices.Index(longest, path.Clean(shortName(p))); i >= 0 {
+		if i := slices.Index(slowestPackages, path.Clean(shortName(p))); i >= 0 {
 			return i
 		}
-		return len(longest)
+		return len(slowestPackages)
 	}
 	slices.SortStableFunc(packages, func(a, b string) int { return rank(a) - rank(b) })
 	return packages
 }
 
 // run runs go test and records the results in r.
-func (t tests) run(ctx context.Context, r *report) {
-	if err := t.follow(ctx, r); err != nil {
-		r.broken("go test in "+t.module, err)
+func (t invocation) run(ctx context.Context, r *report) {
+	if err := t.stream(ctx, r); err != nil {
+		r.commandFailed("go test in "+t.module, err)
 	}
 }
 
-// follow runs go test and streams its events to r. Failed tests are recorded in r; follow returns an error only if go
+// stream runs go test and streams its events to r. Failed tests are recorded in r; stream returns an error only if go
 // test failed in another way.
-func (t tests) follow(ctx context.Context, r *report) error {
-	args := slices.Concat([]string{"go", "-C", t.module, "test", "-json"}, withLibraries(t.flags), t.speed)
+func (t invocation) stream(ctx context.Context, r *report) error {
+	args := slices.Concat([]string{"go", "-C", t.module, "test", "-json"}, withRaceExemptions(t.flags), t.runFlags)
 	if t.count > 0 {
 		args = append(args, fmt.Sprint("-count=", t.count))
 	}
@@ -272,18 +281,18 @@ func (t tests) follow(ctx context.Context, r *report) error {
 		return err
 	}
 	name := strings.Join(slices.Concat([]string{"go test"}, t.flags, []string{"in", t.module}), " ")
-	compiling := r.begin(name)
-	defer compiling()
+	end := r.begin(name)
+	defer end()
 	began := time.Now()
-	told, err := t.read(r, io.TeeReader(events, eventsFile))
+	sawFailure, err := t.read(r, io.TeeReader(events, eventsFile))
 	if err != nil {
 		_ = cmd.Cancel() // nobody reads its output any more
 	}
-	if ended := cmd.Wait(); ended != nil && !told {
-		err = errors.Join(err, ended)
+	if waitErr := cmd.Wait(); waitErr != nil && !sawFailure {
+		err = errors.Join(err, waitErr)
 	}
 	r.commandEnded(name, began, cmd.ProcessState)
-	if told {
+	if sawFailure {
 		r.explainFailures(ctx, eventsFile.Name())
 	}
 	if err != nil {
@@ -292,20 +301,20 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	return nil
 }
 
-// read passes each event of go test -json to r. told reports whether any of the events was a failure, which explains a
-// non-zero exit status.
-func (t tests) read(r *report, events io.Reader) (told bool, err error) {
+// read passes each event of go test -json to r. sawFailure reports whether any of the events was a failure, which
+// explains a non-zero exit status.
+func (t invocation) read(r *report, events io.Reader) (sawFailure bool, err error) {
 	decoder := json.NewDecoder(events)
 	for {
 		var e event
 		err := decoder.Decode(&e)
 		if err == io.EOF {
-			return told, nil
+			return sawFailure, nil
 		}
 		if err != nil {
-			return told, fmt.Errorf("read the output of go test -json: %w", err)
+			return sawFailure, fmt.Errorf("read the output of go test -json: %w", err)
 		}
-		told = told || e.Action == "fail"
+		sawFailure = sawFailure || e.Action == "fail"
 		r.record(t, e)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// notable is the minimum time that a command must take to appear in the summary's timeline.
-const notable = 10 * time.Second
+// minTimelineDuration is the minimum time that a command must take to appear in the summary's timeline.
+const minTimelineDuration = 10 * time.Second
 
 // commandStep runs a command as a step.
 func (r *report) commandStep(ctx context.Context, name string, args ...string) {
@@ -28,7 +28,7 @@ func (r *report) commandStep(ctx context.Context, name string, args ...string) {
 
 // commandEnded adds a command to the timeline. Its processor time includes its children, such as compilers.
 func (r *report) commandEnded(name string, began time.Time, state *os.ProcessState) {
-	if state == nil || time.Since(began) < notable {
+	if state == nil || time.Since(began) < minTimelineDuration {
 		return
 	}
 	r.mu.Lock()

@@ -24,7 +24,7 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	packages, err := list(ctx, "./...")
+	packages, err := goList(ctx, "./...")
 	if err != nil {
 		return err
 	}
@@ -38,12 +38,12 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 	others.Go(func() {
 		for _, m := range modules[1:] {
 			if inFirstTier(m) {
-				testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, environment: environment})
+				testSerially(ctx, r, invocation{module: m, packages: []string{"./..."}, environment: environment})
 			}
 		}
 	})
 	r.notRunOf("NOT RUN: the modules %s: make integration tests them", slices.DeleteFunc(slices.Clone(modules[1:]), inFirstTier))
-	testRoot(ctx, r, tests{module: ".", packages: packages, environment: environment}, 2)
+	testInParallel(ctx, r, invocation{module: ".", packages: packages, environment: environment}, 2)
 	return nil
 }
 
@@ -52,10 +52,10 @@ func inFirstTier(module string) bool {
 	return strings.HasPrefix(module, "client/") && !slices.Contains(heavyAdapters, module)
 }
 
-// testRoot runs go test on NumCPU+extra packages in parallel. It uses more packages than CPUs because tests spend most
-// of their time waiting.
-func testRoot(ctx context.Context, r *report, t tests, extra int) {
-	t.packages = longestFirst(t.packages)
-	t.speed = append(t.speed, "-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+extra))
+// testInParallel runs go test on NumCPU+extra packages in parallel. It uses more packages than CPUs because tests spend
+// most of their time waiting.
+func testInParallel(ctx context.Context, r *report, t invocation, extra int) {
+	t.packages = slowestFirst(t.packages)
+	t.runFlags = append(t.runFlags, "-vet=off", fmt.Sprint("-timeout=", packageTimeout), fmt.Sprint("-p=", runtime.NumCPU()+extra))
 	t.run(ctx, r)
 }

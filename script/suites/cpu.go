@@ -13,18 +13,18 @@ import (
 	"strings"
 )
 
-// consumption maps a package's directory to the CPU time that its tests have used, in seconds.
+// cpuUsage maps a package's directory to the CPU time that its tests have used, in seconds.
 //
 // go test does not report CPU time, so the test processes are sampled in /proc while they run. The time that a process
 // uses after the last sample is not counted. On a system without /proc, the map stays empty.
-type consumption map[string]float64
+type cpuUsage map[string]float64
 
-// ticks is the number of clock ticks per second, the unit of the CPU times in /proc.
-const ticks = 100
+// ticksPerSecond is the number of clock ticks per second, the unit of the CPU times in /proc.
+const ticksPerSecond = 100
 
-// look samples the CPU time of each test binary that the go command is running in a directory below root. The time
+// sample samples the CPU time of each test binary that the go command is running in a directory below root. The time
 // includes the binary's child processes that have already exited.
-func (u consumption) look(root string) {
+func (u cpuUsage) sample(root string) {
 	// Do not use a glob such as /proc/*/exe here: it would list the directory of every process, which is many times
 	// slower.
 	entries, _ := os.ReadDir("/proc")
@@ -55,13 +55,13 @@ func statOf(process string) (parent string, seconds float64) {
 	}
 	for _, field := range fields[utime : cstime+1] {
 		n, _ := strconv.ParseFloat(field, 64) // the field is always a number
-		seconds += n / ticks
+		seconds += n / ticksPerSecond
 	}
 	return fields[ppid], seconds
 }
 
-// most returns up to n packages whose tests have used the most CPU time, in descending order.
-func (u consumption) most(n int) []string {
+// top returns up to n packages whose tests have used the most CPU time, in descending order.
+func (u cpuUsage) top(n int) []string {
 	names := slices.SortedFunc(maps.Keys(u), func(a, b string) int { return cmp.Compare(u[b], u[a]) })
 	return names[:min(n, len(names))]
 }

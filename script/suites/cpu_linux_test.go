@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The processes that go starts in a package's directory are its tests, and what they use is noted.
-func TestWhatAPackageUses(t *testing.T) {
+// A shell script named go stands in for the go command, and starts a CPU-bound test binary in a package's directory.
+func TestCPUTimeIsAttributedToThePackage(t *testing.T) {
 	const variable = "QIAO_TEST_SUITES_BURN"
 	if os.Getenv(variable) != "" {
 		burn()
@@ -28,7 +28,7 @@ func TestWhatAPackageUses(t *testing.T) {
 		require.NoError(t, cmd.Cancel())
 		_ = cmd.Wait() // it was killed
 	}()
-	used := consumption{}
-	require.Eventually(t, func() bool { used.look(root); return used["storage/replica"] > 0 }, time.Minute, 10*time.Millisecond)
-	require.Equal(t, []string{"storage/replica"}, used.most(shown))
+	used := cpuUsage{}
+	require.Eventually(t, func() bool { used.sample(root); return used["storage/replica"] > 0 }, time.Minute, 10*time.Millisecond)
+	require.Equal(t, []string{"storage/replica"}, used.top(topCount))
 }
