@@ -1,7 +1,7 @@
 # Run make without arguments to list the targets. CONTRIBUTING.md explains when to use each target.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated stores newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
 
 # You can set these variables on the command line. For example:
 #   make fuzz FUZZTIME=5m
@@ -194,6 +194,10 @@ topologies: ## run transfers on replicated and pooled databases and stores durin
 
 isolated: ## test AT and TCC across two networks that share only RocketMQ, while the broker, relays and services are killed (needs Linux, Maven and MariaDB)
 	go -C client/dubbomq test -count=1 -timeout 1h -v ./internal/isolated -long
+
+stores: ## run the tests of AT, the SQL and Redis stores and the console on every database and at full size, where make integration picks one
+	go test -count=1 -timeout 2h ./datasource/at ./storage/sqldb ./storage/redis -long
+	go test -count=1 -timeout 1h ./server/console -every
 
 newest: ## run the database tests on the newest PostgreSQL, MySQL and Redis from conda-forge
 	QIAO_TEST_NEWEST=1 go test -count=1 -timeout 2h ./datasource/... ./storage/sqldb ./storage/redis ./outbox ./saga/... ./rm/tcc/fence ./test/isolation ./test/history

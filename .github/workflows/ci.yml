@@ -34,7 +34,14 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make integration
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache/go-build
+          key: integration-${{ hashFiles('**/go.sum') }}
+          restore-keys: integration-
+      - run: go clean -testcache && make integration
 
   site:
     runs-on: ubuntu-latest

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
 )
 
 // readTree changes to the root of the tree, and returns the contents of the Go files, scripts and workflows by path.
@@ -58,4 +59,39 @@ func TestAllBuildsShareOneCache(t *testing.T) {
 			assert.NotRegexp(t, changesCacheKeys, line, "%s: use Go's default compile flags", path)
 		}
 	}
+}
+
+// A test that CI leaves to a make target would never run if no workflow called that target.
+func TestLongTargetsAreScheduled(t *testing.T) {
+	const path = ".github/workflows/long.yml"
+	files := readTree(t)
+	var workflow struct {
+		On   struct{ Schedule []struct{ Cron string } }
+		Jobs map[string]struct {
+			Strategy struct {
+				Matrix struct{ Include []struct{ Target string } }
+			}
+		}
+	}
+	require.NoError(t, yaml.Unmarshal([]byte(files[path]), &workflow))
+	require.NotEmpty(t, workflow.On.Schedule)
+	var scheduled []string
+	for _, job := range workflow.Jobs["long"].Strategy.Matrix.Include {
+		assert.Contains(t, files["Makefile"], "\n"+job.Target+":", "%s names a target that does not exist", path)
+		scheduled = append(scheduled, job.Target)
+	}
+	assert.Subset(t, scheduled, []string{"promise", "mutants", "neighbours", "race", "sim", "fuzz"})
+
+	call := regexp.MustCompile(`(?m)^\s*(?:testenv\.)?LeftTo\((.*)`)
+	arguments := regexp.MustCompile(`^[\w.]+, "make (\w+)"\)`)
+	calls := 0
+	for name, text := range files {
+		for _, found := range call.FindAllStringSubmatch(text, -1) {
+			calls++
+			target := arguments.FindStringSubmatch(found[1])
+			require.NotNil(t, target, `%s: pass LeftTo a literal of the form "make TARGET"`, name)
+			assert.Contains(t, scheduled, target[1], "%s leaves a test to make %s: add the target to %s", name, target[1], path)
+		}
+	}
+	require.NotZero(t, calls, "LeftTo has been renamed: update this test")
 }
