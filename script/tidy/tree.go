@@ -51,11 +51,7 @@ func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
 
 // readTree parses the tree, and applies the rules that look at one file.
 func readTree(tree fs.FS) (*tally, error) {
-	allowed, err := readAllowance(tree)
-	if err != nil {
-		return nil, err
-	}
-	t := &tally{allowed: allowed, fset: token.NewFileSet(), packages: map[string]*pkg{}}
+	t := &tally{fset: token.NewFileSet(), packages: map[string]*pkg{}}
 	return t, fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -95,7 +91,6 @@ type sourceFile struct {
 type tally struct {
 	module   string
 	rows     map[string]Package
-	allowed  allowance
 	fset     *token.FileSet
 	packages map[string]*pkg
 	findings []Finding

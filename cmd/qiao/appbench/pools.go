@@ -112,9 +112,9 @@ func scanRow(rows *sql.Rows, err error) ([]any, error) {
 		values[i] = new(any)
 	}
 	for rows.Next() {
-		if err = rows.Scan(values...); err != nil {
-			break
+		if err := rows.Scan(values...); err != nil {
+			return values, errors.Join(err, rows.Err())
 		}
 	}
-	return values, errors.Join(err, rows.Err())
+	return values, rows.Err()
 }
